@@ -123,3 +123,54 @@ func TestConformanceRejectsInvalidFlags(t *testing.T) {
 		}
 	}
 }
+
+// conformanceDump has the filter chain of cart:80 in edgeMesh, without any rule.
+const conformanceDump = `{"name": "main_internal", "filter_chains": [{"name": "inbound-vip|80|http|cart.shop.svc.cluster.local",
+  "filters": [{"typed_config": {"@type": "x/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"}}]}]}`
+
+func TestConformanceKeepsRulesIfRequestsCannotBeSent(t *testing.T) {
+	dir := t.TempDir()
+	mesh, dump := filepath.Join(dir, "mesh.yaml"), filepath.Join(dir, "dump.json")
+	testutil.WriteFile(t, mesh, "---\n"+strings.Join(edgeMesh("shop"), "\n---\n"))
+	testutil.WriteFile(t, dump, conformanceDump)
+	out, code := runCommand(t, "conformance", "-n", "shop", "-f", mesh, "--config-dump", dump, "--for", "cart:80", "--path", "/",
+		"--kubectl", "false")
+	for _, want := range []string{"rules allow more than the policies", "Requests could not be sent", "Result: failed"} {
+		if code != 1 || !strings.Contains(out, want) {
+			t.Errorf("conformance exited with %d and printed\n%s\nwant 1 and %q", code, out, want)
+		}
+	}
+}
+
+func TestConformanceBesideAnotherWaypoint(t *testing.T) {
+	const objects = `
+{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient}}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: waypoint}, spec: {gatewayClassName: istio-waypoint}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: own}, spec: {gatewayClassName: istio-waypoint}}
+---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: closed}, spec: {targetRefs: [{kind: Service, name: cart}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: cart, labels: {%s}}, spec: {clusterIP: 10.0.0.1, ports: [{name: http, port: 80}]}}
+`
+	dir := t.TempDir()
+	mesh, dump := filepath.Join(dir, "mesh.yaml"), filepath.Join(dir, "dump.json")
+	testutil.WriteFile(t, dump, `{"name": "main_internal", "filter_chains": [{"name": "direct-tcp"}]}`)
+	for _, test := range []struct {
+		labels, args string
+		code         int
+		want         string
+	}{
+		{"istio.io/use-waypoint: own", "waypoint", 2, "run:\n  waypoint conformance own -n shop"},
+		{"istio.io/use-waypoint: own", "waypoint --path /", 2, "shop/closed: it is enforced by the waypoint shop/own"},
+		{"istio.io/use-waypoint: typo", "waypoint", 2, "1 policy is not enforced"},
+		{"istio.io/use-waypoint: waypoint, istio.io/use-waypoint-canary: own", "own --path / --dry-run", 0, "Service/shop/cart"},
+	} {
+		testutil.WriteFile(t, mesh, "---"+fmt.Sprintf(objects, test.labels))
+		args := append(strings.Fields("conformance -n shop "+test.args), "-f", mesh, "--config-dump", dump)
+		if out, code := runCommand(t, args...); code != test.code || !strings.Contains(out, test.want) {
+			t.Errorf("%s with %s exited with %d and printed\n%s\nwant %d and %q", test.args, test.labels, code, out, test.code, test.want)
+		}
+	}
+}

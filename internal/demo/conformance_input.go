@@ -11,6 +11,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/demo/controlplane"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
@@ -37,10 +38,10 @@ func (d *runningDemo) conformanceCommand() string {
 }
 
 // writeConformanceInput saves the CA, and m as a cluster would report it. The
-// user's manifests are not enough, because the demo assigns addresses and
-// waypoints.
+// user's manifests are not enough, because the demo assigns addresses, waypoints
+// and keys.
 func (d *runningDemo) writeConformanceInput(m *manifests.Mesh) error {
-	objects, err := json.MarshalIndent(object{"apiVersion": "v1", "kind": "List", "items": clusterObjects(m)}, "", "  ")
+	objects, err := json.MarshalIndent(object{"apiVersion": "v1", "kind": "List", "items": clusterObjects(m, d.tokenIssuer.jwks)}, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -55,8 +56,9 @@ func (d *runningDemo) writeConformanceInput(m *manifests.Mesh) error {
 
 type object = map[string]any
 
-// clusterObjects returns the waypoint, the Services and the policies of m.
-func clusterObjects(m *manifests.Mesh) (all []object) {
+// clusterObjects returns the waypoint, the Services and the policies of m. Each
+// JWT rule also has the keys in jwks, as it does in the waypoint.
+func clusterObjects(m *manifests.Mesh, jwks string) (all []object) {
 	add := func(apiVersion, kind string, metadata object, spec any) {
 		all = append(all, object{"apiVersion": apiVersion, "kind": kind, "metadata": metadata, "spec": spec})
 	}
@@ -87,7 +89,7 @@ func clusterObjects(m *manifests.Mesh) (all []object) {
 		add("security.istio.io/v1", "AuthorizationPolicy",
 			object{"namespace": p.Namespace, "name": p.Name, "annotations": p.Annotations}, p.Spec)
 	}
-	for _, a := range m.RequestAuthentications {
+	for _, a := range controlplane.WithKeys(m.RequestAuthentications, jwks) {
 		add("security.istio.io/v1", "RequestAuthentication", object{"namespace": a.Namespace, "name": a.Name}, a.Spec)
 	}
 	return all

@@ -193,7 +193,8 @@ func TestConformanceFindsFaults(t *testing.T) {
 			testutil.NoError(t, err)
 			results := d.runConformance(t, plan, 10_000)
 			var report strings.Builder
-			testutil.NoError(t, conformance.NewReport(plan, results, nil, true).WriteText(&report))
+			findings := conformance.Findings{Plan: plan, Results: results, SendsRequests: true}
+			testutil.NoError(t, conformance.NewReport(findings).WriteText(&report))
 			differ := conformance.Count(results, conformance.OutcomeMismatch)
 			if want := fault.name != "none"; (differ != 0) != want {
 				t.Errorf("got %d mismatches, want mismatches = %t; report:\n%s", differ, want, report.String())

@@ -37,8 +37,17 @@ type recoveredPolicy struct {
 func (cs *convertCmdState) printPolicies(cmd *cobra.Command, set *manifest.Set) error {
 	var chains []*manifest.FilterChain
 	for i := range set.FilterChains {
-		if c := &set.FilterChains[i]; strings.Contains(c.String(), cs.chainName) && (cs.chainName != "" || c.HasRBAC()) {
+		if c := &set.FilterChains[i]; strings.Contains(c.String(), cs.chainName) && (cs.chainName != "" || c.MayEnforcePolicies()) {
 			chains = append(chains, c)
+		}
+	}
+	for _, c := range chains {
+		if c.State != manifest.ChainActive {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: chain %s: %s\n", c, c.State.Explanation())
+		}
+		if c.OverriddenFilter != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: chain %s: some routes override the filter %q, which no policy can express\n",
+				c, c.OverriddenFilter)
 		}
 	}
 	if len(chains) == 0 {

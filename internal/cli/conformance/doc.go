@@ -1,8 +1,11 @@
 // Package conformance verifies that a live waypoint enforces its
-// AuthorizationPolicies. It answers two questions, which a [Report] sums up.
+// AuthorizationPolicies. It answers three questions, which a [Report] sums up.
 //
-// [CheckRules] proves that the RBAC filters in the waypoint's configuration dump
-// decide every request as the policies do.
+// [CheckRules] proves that the waypoint's configuration dump has the rules of the
+// policies, and the settings that those rules depend on.
+//
+// [CheckPolicies] accounts for each policy: it applies at this waypoint, another
+// proxy enforces it, or the report says why it does not work.
 //
 // [Run] tests whether the proxy obeys those filters. It sends the requests of a
 // [TestRequestPlan] as ztunnel would: over HBONE, with a certificate for the

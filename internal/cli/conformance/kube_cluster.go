@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
@@ -19,6 +18,8 @@ type KubeCluster struct {
 	Kubectl kubectl.Command
 	// Installation selects the waypoint and, optionally, istiod's namespace.
 	Installation installation.Options
+	// UserNamespace is the namespace to check, if the waypoint is in another one.
+	UserNamespace string
 
 	istio        *installation.Istio
 	portForwards []*kubectl.PortForward
@@ -64,68 +65,6 @@ func (c *KubeCluster) CheckGateway(ctx context.Context, namespace, gateway strin
 		hint = "existing Gateways: " + strings.Join(names, ", ")
 	}
 	return fmt.Errorf("the Gateway %s does not exist in namespace %s; %s", gateway, namespace, hint)
-}
-
-// configResourceKinds are the resource kinds that determine the policies that a
-// waypoint must enforce. A namespace administrator may lack permission to read
-// them in other namespaces.
-var configResourceKinds = []string{
-	"authorizationpolicies.security.istio.io", "requestauthentications.security.istio.io", "services",
-	"serviceentries.networking.istio.io",
-	"gateways.gateway.networking.k8s.io",
-}
-
-// ReadPolicies returns the objects that determine the policies that a waypoint in
-// namespace must enforce. The notes describe resources that could not be read.
-func (c *KubeCluster) ReadPolicies(
-	ctx context.Context, namespace string,
-) (set *manifest.Set, notes []string, unreadable Unreadable, err error) {
-	var objects [][]byte
-	for _, kind := range configResourceKinds {
-		b, err := c.Kubectl.Run(ctx, "", "get", kind, "--all-namespaces", "-o", "json")
-		if err != nil {
-			if b, err = c.Kubectl.Run(ctx, "", "get", kind, "-n", namespace, "-o", "json"); err != nil {
-				return nil, nil, unreadable, err
-			}
-			readable := namespace
-			if root := c.Istio(ctx).RootNamespace; strings.HasPrefix(kind, "authorizationpolicies") {
-				unreadable.Reason = "the policies in the root namespace " + root + " cannot be listed"
-				if inRoot, err := c.Kubectl.Run(ctx, "", "get", kind, "-n", root, "-o", "json"); err == nil {
-					unreadable = Unreadable{Reason: "the policies in its namespace cannot be listed", ExceptNamespace: namespace}
-					if root != namespace {
-						objects = append(objects, inRoot)
-						readable += " and in " + root
-					}
-				}
-			}
-			notes = append(notes,
-				fmt.Sprintf("%s can be read only in namespace %s, so resources in other namespaces that affect this waypoint are not considered",
-					kind, readable))
-		}
-		objects = append(objects, b)
-	}
-	b, err := c.Kubectl.Run(ctx, "", "get", "namespaces", "-o", "json")
-	if err != nil {
-		if b, err = c.Kubectl.Run(ctx, "", "get", "namespace", namespace, "-o", "json"); err != nil {
-			return nil, nil, unreadable, err
-		}
-	}
-	objects = append(objects, b)
-	if istio := c.Istio(ctx); istio.MeshErr != nil {
-		unreadable = Unreadable{Reason: "the mesh configuration cannot be read"}
-		notes = append(notes, fmt.Sprintf("%v; assuming the root namespace %s and the trust domain %s", istio.MeshErr,
-			istio.RootNamespace, istio.TrustDomain))
-		objects = append(objects, fmt.Appendf(nil, `{"rootNamespace": %q, "trustDomain": %q}`, istio.RootNamespace,
-			istio.TrustDomain))
-	} else {
-		objects = append(objects, istio.MeshConfigMap)
-	}
-	var sources []manifest.SourceFile
-	for i, o := range objects {
-		sources = append(sources, manifest.SourceFile{Name: fmt.Sprintf("cluster-%d.json", i), Data: o})
-	}
-	set, err = manifest.Read(sources, manifest.Options{Namespace: namespace})
-	return set, notes, unreadable, err
 }
 
 // ServiceAccounts returns the service accounts of all namespaces, as

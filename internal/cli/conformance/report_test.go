@@ -8,18 +8,75 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func TestLongReportKeepsRulesThatWereNotVerified(t *testing.T) {
+func textOf(t *testing.T, r *Report) string {
+	var out strings.Builder
+	testutil.NoError(t, r.WriteText(&out))
+	return out.String()
+}
+
+func TestLongReportFoldsRules(t *testing.T) {
 	var rules []RuleResult
 	for i := range 300 {
-		rules = append(rules, RuleResult{Service: fmt.Sprint("s", i), Status: RulesProved, Rules: []string{"rule"}})
+		rules = append(rules, RuleResult{Service: fmt.Sprintf("s%03d", i), Status: RulesProved, Rules: []string{"rule"}})
 	}
-	rules[7].Status = RulesDiffer
-	rules[8].Status = RulesNotChecked
-	var out strings.Builder
-	testutil.NoError(t, NewReport(&TestRequestPlan{}, nil, rules, false).WriteText(&out))
-	const want = "s7 rule differs not checked 0 0 s8 rule not checked not checked 0 0 and 286 more"
-	if !strings.Contains(strings.Join(strings.Fields(out.String()), " "), want) {
-		t.Errorf("the report is\n%s\nwant the rows %q", &out, want)
+	for i := 100; i < 150; i++ {
+		rules[i].Status = RulesNotChecked
+	}
+	rules[299].Status = RulesDiffer
+	text := textOf(t, NewReport(Findings{Plan: &TestRequestPlan{}, Rules: rules}))
+	const want = "s111 rule not checked s299 rule differs and 237 more that were proved or exercised (see -o json) and 38 more that were not checked"
+	if !strings.Contains(strings.Join(strings.Fields(text), " "), want) {
+		t.Errorf("the report is\n%s\nwant the rows %q", text, want)
+	}
+}
+
+func TestTrafficColumnsNeedRequests(t *testing.T) {
+	for _, results := range [][]Result{nil, {{Outcome: OutcomeAsExpected}}} {
+		rules := []RuleResult{{Service: "Service/shop/cart", Status: RulesProved, Rules: []string{"rule"}}}
+		text := textOf(t, NewReport(Findings{Plan: &TestRequestPlan{}, Results: results, Rules: rules}))
+		if got, want := strings.Contains(text, "TRAFFIC"), results != nil; got != want {
+			t.Errorf("with %d requests, the report has the traffic columns: %t, want %t\n%s", len(results), got, want, text)
+		}
+	}
+}
+
+func TestPodAddressesHaveRow(t *testing.T) {
+	rules := []RuleResult{{Service: "Gateway/shop/waypoint", Status: RulesProved}}
+	if text := textOf(t, NewReport(Findings{Plan: &TestRequestPlan{}, Rules: rules})); !strings.Contains(text, noPodPolicy) {
+		t.Errorf("the report is\n%s\nwant the row %q", text, noPodPolicy)
+	}
+}
+
+func TestVerdictOfPolicies(t *testing.T) {
+	for status, want := range map[PolicyStatus]struct {
+		result string
+		strict int
+	}{
+		PolicyAttached:    {"passed", 0},
+		PolicyElsewhere:   {"passed", 0},
+		PolicyDryRun:      {"passed; 1 policy is in dry-run mode", 0},
+		PolicyNotEnforced: {"passed, but 1 policy is not enforced", 2},
+		PolicyNotChecked:  {"passed, but not everything was checked", 2},
+	} {
+		r := NewReport(Findings{
+			Plan:     &TestRequestPlan{},
+			Rules:    []RuleResult{{Service: "Service/shop/cart", Status: RulesProved, Notes: []string{"a note"}}},
+			Policies: []PolicyResult{{Kind: kindPolicy, Name: "shop/read", Status: status, Reason: "the cause"}},
+		})
+		text := textOf(t, r)
+		for _, part := range []string{"shop/read: the cause\n", "cart: a note\n", "Result: " + want.result + "\n"} {
+			if !strings.Contains(text, part) {
+				t.Errorf("%s: the report is\n%s\nwant it to contain %q", status, text, part)
+			}
+		}
+		if r.ExitCode(false) != 0 || r.ExitCode(true) != want.strict {
+			t.Errorf("%s: the exit codes are %d and %d, want 0 and %d", status, r.ExitCode(false), r.ExitCode(true), want.strict)
+		}
+		var junit strings.Builder
+		testutil.NoError(t, r.WriteJUnit(&junit))
+		if got := strings.Contains(junit.String(), "<skipped"); got != (want.strict != 0) {
+			t.Errorf("%s: JUnit has a skipped test: %t, want %t", status, got, !got)
+		}
 	}
 }
 
@@ -54,7 +111,7 @@ func TestVerdict(t *testing.T) {
 		"wrong decisions": {RulesProved, []Result{allowed, wrong, failed}, "failed", RulesDiffer, 1, 1, 0},
 	} {
 		rules := []RuleResult{{Service: service, Port: 80, Status: c.rules, Rules: []string{rule}}}
-		r := NewReport(&TestRequestPlan{}, c.results, rules, c.results != nil)
+		r := NewReport(Findings{Plan: &TestRequestPlan{}, Results: c.results, Rules: rules, SendsRequests: c.results != nil})
 		var text, junit strings.Builder
 		testutil.NoError(t, r.WriteText(&text))
 		testutil.NoError(t, r.WriteJUnit(&junit))

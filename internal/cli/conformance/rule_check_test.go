@@ -1,17 +1,21 @@
 package conformance
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -47,51 +51,86 @@ func readRuleSet(text string) *manifest.Set {
 	return testutil.Must(manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{Namespace: "shop"}))
 }
 
-// listenersOf returns the listeners that a release generates, as istioctl prints them.
-// The tests in e2e/fake use those of a real istiod.
+// compactJSON returns m without white space, which protojson varies on purpose.
+func compactJSON(m proto.Message) string {
+	var out bytes.Buffer
+	if err := json.Compact(&out, testutil.Must(protojson.Marshal(m))); err != nil {
+		panic(err)
+	}
+	return out.String()
+}
+
+// listenersOf returns the listeners that a release generates for the waypoint
+// shop/waypoint, as istioctl prints them. The tests in e2e/fake use those of a real
+// istiod.
 func listenersOf(text, release string) string {
 	set := readRuleSet(text)
+	gateway := manifest.GatewayObject("shop", "waypoint")
 	chains := []string{`{"name": "direct-tcp"}`}
 	for _, service := range set.Mesh.Services {
+		usesWaypoint := service.Waypoint != nil && *service.Waypoint == gateway
+		if !usesWaypoint && !isCanary(set, service.Object, "shop/waypoint") {
+			continue
+		}
 		t := set.NewTarget(manifest.TargetOptions{Version: testutil.Must(istio.ParseVersion(release))})
-		t.Gateway = istio.Object{Namespace: "shop", Name: "waypoint"}
+		t.Gateway = istio.Object{Namespace: gateway.Namespace, Name: gateway.Name}
 		t.Objects = []istio.Object{service.Object}
 		t.Unvalidated = true
+		t.JWKS = func(string) (string, error) { return `{"keys":[{"kid":"fetched"}]}`, nil }
 		set.SetExtensionProviders(&t)
 		hosts := set.ServiceEntryHosts(service.Object)
 		if hosts == nil {
-			hosts = []string{service.Name + ".shop.svc.example.org"}
+			hosts = []string{service.Name + "." + service.Namespace + ".svc.example.org"}
 		}
 		for _, port := range service.Ports {
 			t.TCP = !port.HTTP
-			rules := testutil.Must(istio.Compile(set.PoliciesFor(&t.Target), t.Target))
-			var filters []string
-			format := `{"name": "inbound-vip|%d|tcp|%s", "filters": [%s]}`
-			if port.HTTP {
-				format = `{"name": "inbound-vip|%d|http|%s", "filters": [{"typedConfig": {"normalizePath": true, "httpFilters": [%s],
-  "@type": "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"}}]}`
-				for _, f := range rules.HTTPFilters() {
-					filters = append(filters, string(testutil.Must(protojson.Marshal(f))))
-				}
-			} else {
-				for _, f := range rules.NetworkFilters() {
-					filters = append(filters, string(testutil.Must(protojson.Marshal(f))))
-				}
-			}
 			for _, host := range hosts {
-				chains = append(chains, fmt.Sprintf(format, port.Number, host, strings.Join(filters, ",")))
+				chains = append(chains, chainOf(set, &t.Target, port.Number, host))
 			}
 		}
 	}
 	return `[{"name": "main_internal", "filterChains": [` + strings.Join(chains, ",") + `]}]`
 }
 
+func chainOf(set *manifest.Set, t *istio.Target, port uint16, host string) string {
+	rules := testutil.Must(istio.Compile(set.PoliciesFor(t), *t))
+	var filters []string
+	if t.TCP {
+		for _, f := range rules.NetworkFilters() {
+			filters = append(filters, compactJSON(f))
+		}
+		return fmt.Sprintf(`{"name": "inbound-vip|%d|tcp|%s", "filters": [%s]}`, port, host, strings.Join(filters, ","))
+	}
+	var jwt []*hcmv3.HttpFilter
+	if f := testutil.Must(istio.Authenticate(set.IstioAuthentications(), *t)).HTTPFilter(); f != nil {
+		jwt = append(jwt, f)
+	}
+	for _, f := range rules.HTTPFilters(jwt...) {
+		filters = append(filters, compactJSON(f))
+	}
+	return fmt.Sprintf(`{"name": "inbound-vip|%d|http|%s", "filters": [{"typedConfig": {"normalizePath": true, "httpFilters": [%s],
+  "@type": "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"}}]}`,
+		port, host, strings.Join(filters, ",\n"))
+}
+
+// replicaWith returns the source of a proxy that has the listeners and the user agent.
+func replicaWith(listeners, userAgent string) DumpSource {
+	source := FileDump("-", strings.NewReader(listeners))
+	source.ReadServerInfo = func(context.Context) ([]byte, error) {
+		return fmt.Appendf(nil, `{"node": {"user_agent_name": %q}}`, userAgent), nil
+	}
+	return source
+}
+
 func checkListeners(t *testing.T, intended, listeners string, o RuleOptions) []RuleResult {
 	o.Gateway = "shop/waypoint"
-	dumps := []DumpSource{FileDump("-", strings.NewReader(listeners))}
+	dumps := []DumpSource{replicaWith(listeners, gowaypointUserAgent)}
 	return testutil.Must(CheckRules(t.Context(), readRuleSet(intended), o, dumps))
 }
 
+// TestRulesOfGeneratedPolicies verifies that correct rules are proved, that an edit
+// differs if brute force finds a changed decision, and that every reported example
+// is such a change.
 func TestRulesOfGeneratedPolicies(t *testing.T) {
 	requests := policygen.Requests()
 	releases := strings.Fields(translatingReleases)
@@ -111,8 +150,12 @@ func TestRulesOfGeneratedPolicies(t *testing.T) {
 		isChanged := slices.ContainsFunc(requests, func(r policygen.Request) bool {
 			return policygen.Allows(intended, &r, g.Targets...) != policygen.Allows(loaded, &r, g.Targets...)
 		})
-		if got := check(loaded); got.Status == RulesNotChecked || (isChanged && !differs(got)) {
+		got := check(loaded)
+		if differs(got) != isChanged {
 			t.Fatalf("seed %d: got %+v, but brute force finds a difference: %t", seed, got, isChanged)
+		}
+		if got.Status == RulesNotChecked && got.Reason != onlyEquivalent {
+			t.Fatalf("seed %d: got %+v, want a complete search", seed, got)
 		}
 		if isChanged {
 			changed++
@@ -144,6 +187,91 @@ func TestRulesOfEveryReleaseAreAccepted(t *testing.T) {
 	}
 }
 
+// A portWant describes the expected result for a port. Texts need only be contained
+// in the result, and lists are compared only if they are not nil.
+type portWant struct {
+	port                              string // the default is that of cart
+	status                            RuleStatus
+	reason, request, expected, loaded string
+	note                              string // empty if there must be none
+	rules, otherRules                 []string
+}
+
+func (w *portWant) check(t *testing.T, got *RuleResult) {
+	t.Helper()
+	if want := cmp.Or(w.port, "Service/shop/cart:80"); portName(got) != want || got.Status != w.status {
+		t.Fatalf("got %+v, want the status %q for %s", *got, w.status, want)
+	}
+	for _, field := range []struct{ name, got, want string }{
+		{"reason", got.Reason, w.reason},
+		{"request", got.Request, w.request},
+		{"expected decision", got.Expected, w.expected},
+		{"loaded decision", got.Loaded, w.loaded},
+		{"note", strings.Join(got.Notes, "; "), w.note},
+	} {
+		if !strings.Contains(field.got, field.want) {
+			t.Errorf("the %s is %q, want it to contain %q", field.name, field.got, field.want)
+		}
+	}
+	if w.note == "" && got.Notes != nil {
+		t.Errorf("got the notes %q, want none", got.Notes)
+	}
+	if w.rules != nil && !slices.Equal(got.Rules, w.rules) {
+		t.Errorf("the status applies to %q, want %q", got.Rules, w.rules)
+	}
+	if w.otherRules != nil && !slices.Equal(got.OtherRules, w.otherRules) {
+		t.Errorf("the other rules are %q, want %q", got.OtherRules, w.otherRules)
+	}
+}
+
+// A ruleTest compares the intended objects with the dump for the loaded ones. Both
+// are added to ruleMesh.
+type ruleTest struct {
+	name, intended, loaded, release string
+	replace                         []string            // in the dump
+	edit                            func(string) string // of the dump
+	options                         RuleOptions
+	want                            portWant
+	more                            []portWant // the results after the first
+}
+
+func runRuleTests(t *testing.T, tests []ruleTest) {
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			original := listenersOf(ruleMesh+test.loaded, test.release)
+			listeners := strings.NewReplacer(test.replace...).Replace(original)
+			if test.edit != nil {
+				listeners = test.edit(listeners)
+			}
+			if (test.replace != nil || test.edit != nil) && listeners == original {
+				t.Fatalf("the test did not change the dump:\n%s", original)
+			}
+			got := checkListeners(t, ruleMesh+test.intended, listeners, test.options)
+			want := append([]portWant{test.want}, test.more...)
+			if len(got) != len(want) {
+				t.Fatalf("got %+v, want %d results", got, len(want))
+			}
+			for i := range want {
+				want[i].check(t, &got[i])
+			}
+		})
+	}
+}
+
+func proved() portWant                 { return portWant{status: RulesProved} }
+func different(reason string) portWant { return portWant{status: RulesDiffer, reason: reason} }
+func unchecked(reason string) portWant { return portWant{status: RulesNotChecked, reason: reason} }
+
+func (w portWant) at(port string) portWant {
+	w.port = port
+	return w
+}
+
+func (w portWant) noting(note string) portWant {
+	w.note = note
+	return w
+}
+
 func TestRuleOutcomes(t *testing.T) {
 	get := rulePolicy("get", onCart+", rules: [{to: [{operation: {methods: [GET]}}]}]")
 	front := rulePolicy("front", onCart+", rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]}]")
@@ -165,60 +293,141 @@ spec: {hosts: [a.example, b.example], resolution: DNS, ports: [{name: db, number
 	const externalName = `---
 {apiVersion: v1, kind: Service, metadata: {name: alias},
   spec: {type: ExternalName, externalName: a.example, selector: {app: a}, ports: [{port: 80}]}}`
-	const onlyCart = `^\[{[^}]*proved[^}]*}\]$`
 	foreign := []string{`"httpFilters": [`, `"httpFilters": [{"name": "envoy.filters.http.rbac", "typedConfig": {
   "@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
   "rules": {"action": "DENY", "policies": {"own": {"permissions": [{"any": true}], "principals": [{"any": true}]}}}}},`}
 	tls := []string{`"direct-tcp"`, `"direct-tcp", "transportSocket": {"typedConfig": {"commonTlsContext": {"combinedValidationContext": {"defaultValidationContext":
   {"matchTypedSubjectAltNames": [{"matcher": {"prefix": "spiffe://cluster.local/"}}, {"matcher": {"prefix": "spiffe://old.example/"}}]}}}}}`}
-	for _, test := range []struct {
-		name, intended, loaded, release string
-		replace                         []string // in the dump
-		options                         RuleOptions
-		want                            string
-	}{
-		{name: "no policy", want: `^\[{Service/shop/cart 80 \[-\] proved +\[\] \[\]}\]$`},
-		{name: "leftover policy", loaded: get, want: "differs .* allow less.*POST /.*closest rule, shop/get"},
-		{name: "old release", intended: get, loaded: strings.Replace(get, "GET", "GET, DELETE", 1), release: "1.24", want: "differs .*DELETE /.*allow, because shop/get"},
-		{name: "missing CUSTOM", intended: custom, want: "differs .*provider opa"},
-		{name: "other provider", intended: custom, loaded: strings.Replace(custom, "opa", "other", 1), want: "differs .*provider opa.*provider other"},
-		{name: "missing ext_authz", intended: custom, loaded: custom, replace: []string{".ExtAuthz", ".Other"}, want: "differs"},
-		{name: "dry run", intended: get + dryRun, loaded: get + dryRun, want: `proved .*shop/dry.* \[\]}`},
-		{name: "missing dry run", intended: get + dryRun, loaded: get, want: `proved +\[shop/get rules\[0\]\] \[shop/dry`},
-		{name: "dry run of an old release", intended: dryGet, loaded: dryGet, release: "1.24", want: `proved +\[shop/dry`},
-		{name: "correct rule beside a missing one", intended: get + account + dryRun, loaded: get + dryRun, want: `differs .*shop/account rules\[0\].*\] \[shop/dry rules\[0\]\]}`},
-		{name: "UDP", intended: udp, want: onlyCart},
-		{name: "UDP with a policy", intended: udp + onEntry, want: `db 5432 \[-\] not checked .*UDP`},
-		{name: "ExternalName", intended: externalName, want: onlyCart},
-		{name: "stray policy elsewhere", intended: stray, want: onlyCart},
-		{name: "--for with a typo", options: RuleOptions{Options: Options{Services: []string{"Service/shop/cart", "Service/shop/typo"}}}, want: `proved .*typo 0 \[-\] not checked`},
-		{name: "unreadable elsewhere", loaded: get, options: RuleOptions{Unreadable: Unreadable{"forbidden", "shop"}}, want: "differs"},
-		{name: "missing policy that 1.24 ignores", intended: root, want: "differs"},
-		{name: "missing field that 1.24 lacks", intended: account, want: "differs"},
-		{name: "root namespace not in files", loaded: root, want: "not checked .*root namespace"},
-		{name: "unreadable", loaded: get, options: RuleOptions{Unreadable: Unreadable{Reason: "forbidden"}}, want: "not checked forbidden"},
-		{name: "aliases", intended: front + aliases, loaded: front + aliases, want: "proved"},
-		{name: "missing alias", intended: front + aliases, loaded: front, want: "differs .*old.example"},
-		{name: "aliases only in dump", intended: front, loaded: front + aliases, replace: tls, want: "proved"},
-		{name: "ServiceEntry", intended: entry + onEntry, loaded: entry, want: `proved .*ServiceEntry/shop/db 5432 \[-\] differs .*TCP`},
-		{name: "missing host", intended: entry, loaded: entry, replace: []string{"b.example", "c.example"}, want: `db 5432 \[-\] differs.*c.example 0 \[-\] not checked`},
-		{name: "--for", intended: entry + onEntry, loaded: entry, options: RuleOptions{Options: Options{Services: []string{"Service/shop/cart:80"}}}, want: onlyCart},
-		{name: "missing port", replace: []string{"|80|", "|81|"}, want: `cart 80 \[-\] differs the waypoint has no configuration`},
-		{name: "EnvoyFilter", intended: get, loaded: get, replace: foreign, want: "not checked .*EnvoyFilter"},
-		{name: "difference beside EnvoyFilter", intended: get, loaded: front, replace: foreign, want: "differs"},
-		{name: "disabled filter", intended: get, loaded: get, replace: []string{`"httpFilters": [{`, `"httpFilters": [{"disabled": true, `}, want: "not checked"},
-		{name: "declined clause", intended: get, loaded: get, replace: []string{`":method"`, `":method", "treatMissingHeaderAsEmpty": true`}, want: "not checked the solver does not support"},
-		{name: "truncated dump", intended: get, replace: []string{"}]}]", ""}, want: "not checked cannot read .*shop/get"},
-		{name: "sidecar's dump", replace: []string{"inbound-vip", "inbound", "direct-", ""}, want: "not checked .*no listener of a waypoint"},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			listeners := strings.NewReplacer(test.replace...).Replace(listenersOf(ruleMesh+test.loaded, test.release))
-			got := fmt.Sprint(checkListeners(t, ruleMesh+test.intended, listeners, test.options))
-			if !regexp.MustCompile(test.want).MatchString(got) {
-				t.Errorf("got %s, want a match for %s", got, test.want)
-			}
-		})
+	const db = "ServiceEntry/shop/db:5432"
+	none := []string{}
+	runRuleTests(t, []ruleTest{
+		{name: "no policy", want: portWant{status: RulesProved, rules: none, otherRules: none}},
+		{
+			name: "leftover policy", loaded: get,
+			want: portWant{status: RulesDiffer, reason: "allow less", request: "POST /", loaded: "closest rule, shop/get"},
+		},
+		{
+			name: "old release", intended: get, loaded: strings.Replace(get, "GET", "GET, DELETE", 1), release: "1.24",
+			want: portWant{status: RulesDiffer, request: "DELETE /", loaded: "allow, because shop/get"},
+		},
+		{name: "missing CUSTOM", intended: custom, want: portWant{status: RulesDiffer, expected: "provider opa"}},
+		{
+			name: "other provider", intended: custom, loaded: strings.Replace(custom, "opa", "other", 1),
+			want: portWant{status: RulesDiffer, expected: "provider opa", loaded: "provider other"},
+		},
+		{name: "missing ext_authz", intended: custom, loaded: custom, replace: []string{".ExtAuthz", ".Other"}, want: different("")},
+		{
+			name: "dry run", intended: get + dryRun, loaded: get + dryRun,
+			want: portWant{status: RulesProved, rules: []string{"shop/get rules[0]", "shop/dry rules[0]"}, otherRules: none},
+		},
+		{
+			name: "missing dry run", intended: get + dryRun, loaded: get,
+			want: portWant{status: RulesProved, rules: []string{"shop/get rules[0]"}, otherRules: []string{"shop/dry rules[0]"}},
+		},
+		{
+			name: "dry run of an old release", intended: dryGet, loaded: dryGet, release: "1.24",
+			want: portWant{status: RulesProved, rules: []string{"shop/dry rules[0]"}},
+		},
+		{
+			name: "correct rule beside a missing one", intended: get + account + dryRun, loaded: get + dryRun,
+			want: portWant{status: RulesDiffer, expected: "shop/account rules[0]", otherRules: []string{"shop/dry rules[0]"}},
+		},
+		{
+			name: "equivalent rules", intended: get, loaded: strings.Replace(get, "[GET]", `[GET], notMethods: [PUT]`, 1),
+			want: unchecked(onlyEquivalent),
+		},
+		{
+			name:     "difference that needs a second header line",
+			intended: rulePolicy("team", onCart+`, rules: [{when: [{key: "request.headers[x-team]", values: ["guest-*"], notValues: [ops]}]}]`),
+			loaded:   rulePolicy("team", onCart+`, rules: [{when: [{key: "request.headers[x-team]", values: ["guest-*"]}]}]`),
+			want:     unchecked(onlyEquivalent),
+		},
+		{
+			name:     "source IP beside the remote IP",
+			intended: rulePolicy("ip", onCart+`, action: DENY, rules: [{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}, {from: [{source: {ipBlocks: [10.1.1.1]}}]}]`),
+			loaded:   rulePolicy("ip", onCart+`, action: DENY, rules: [{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}]`),
+			want:     unchecked(onlyEquivalent),
+		},
+		{name: "UDP", intended: udp, want: proved()},
+		{name: "UDP with a policy", intended: udp + onEntry, want: proved(), more: []portWant{unchecked("UDP").at(db)}},
+		{name: "ExternalName", intended: externalName, want: proved()},
+		{name: "stray policy elsewhere", intended: stray, want: proved()},
+		{
+			name: "--for with a typo", options: RuleOptions{Options: Options{Services: []string{"Service/shop/cart", "Service/shop/typo"}}},
+			want: proved(), more: []portWant{unchecked("does not exist").at("Service/shop/typo")},
+		},
+		{name: "unreadable elsewhere", loaded: get, options: RuleOptions{Unreadable: Unreadable{"forbidden", "shop"}}, want: different("")},
+		{name: "missing policy that 1.24 ignores", intended: root, want: different("")},
+		{name: "missing field that 1.24 lacks", intended: account, want: different("")},
+		{name: "root namespace not in files", loaded: root, want: unchecked("root namespace")},
+		{name: "unreadable", loaded: get, options: RuleOptions{Unreadable: Unreadable{Reason: "forbidden"}}, want: unchecked("forbidden")},
+		{name: "aliases", intended: front + aliases, loaded: front + aliases, want: proved()},
+		{name: "missing alias", intended: front + aliases, loaded: front, want: portWant{status: RulesDiffer, request: "old.example"}},
+		{name: "aliases only in dump", intended: front, loaded: front + aliases, replace: tls, want: proved()},
+		{
+			name: "ServiceEntry", intended: entry + onEntry, loaded: entry,
+			want: proved(), more: []portWant{{port: db, status: RulesDiffer, request: "TCP"}},
+		},
+		{
+			name: "missing host", intended: entry, loaded: entry, replace: []string{"b.example", "c.example"},
+			want: proved(), more: []portWant{proved().at(db), different("no configuration").at(db), unchecked("serves it").at("c.example")},
+		},
+		{
+			name: "--for", intended: entry + onEntry, loaded: entry,
+			options: RuleOptions{Options: Options{Services: []string{"Service/shop/cart:80"}}}, want: proved(),
+		},
+		{
+			name: "missing port", replace: []string{"|80|", "|81|"},
+			want: different("the waypoint has no configuration"), more: []portWant{proved().at("Service/shop/cart:81")},
+		},
+		{name: "EnvoyFilter", intended: get, loaded: get, replace: foreign, want: unchecked("EnvoyFilter")},
+		{name: "difference beside EnvoyFilter", intended: get, loaded: front, replace: foreign, want: different("")},
+		{
+			name: "disabled filter", intended: get, loaded: get, replace: []string{`"httpFilters": [{`, `"httpFilters": [{"disabled": true, `},
+			want: unchecked("EnvoyFilter"),
+		},
+		{
+			name: "declined clause", intended: get, loaded: get, replace: []string{`":method"`, `":method", "treatMissingHeaderAsEmpty": true`},
+			want: unchecked("the solver does not support"),
+		},
+		{
+			name: "truncated dump", intended: get, replace: []string{"}]}]", ""},
+			want: portWant{status: RulesNotChecked, reason: "cannot read", rules: []string{"shop/get rules[0]"}},
+		},
+		{name: "sidecar's dump", replace: []string{"inbound-vip", "inbound", "direct-", ""}, want: unchecked("no listener of a waypoint")},
+	})
+}
+
+func TestRulesOfWarmingListener(t *testing.T) {
+	const web = "---\n{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{name: http, port: 80}]}}\n"
+	intended := web + rulePolicy("get", onCart+", rules: [{to: [{operation: {methods: [GET]}}]}]")
+	// withActive returns an edit that makes the dump the warming state.
+	withActive := func(active string) func(string) string {
+		return func(warming string) string {
+			return fmt.Sprintf(`{"configs": [{"@type": "type.googleapis.com/envoy.admin.v3.ListenersConfigDump.DynamicListener",
+  "active_state": {"listener": %s}, "warming_state": {"listener": %s}}]}`, active[1:len(active)-1], warming[1:len(warming)-1])
+		}
 	}
+	withoutCart := strings.Replace(ruleMesh, "name: cart, ", "name: cart, labels: {istio.io/use-waypoint: none}, ", 1)
+	others := []portWant{proved().at("Service/shop/web:80")}
+	runRuleTests(t, []ruleTest{
+		{
+			name: "absent chain", intended: intended, loaded: intended, edit: withActive(listenersOf(withoutCart+web, "")),
+			want: unchecked("has not activated"), more: others,
+		},
+		{
+			name: "absent chain without a policy", intended: web, loaded: web, edit: withActive(listenersOf(withoutCart+web, "")),
+			want: unchecked("has not activated"), more: others,
+		},
+		{
+			name: "earlier chain", intended: intended, loaded: intended, edit: withActive(listenersOf(ruleMesh+web, "")),
+			want: unchecked("has not activated"), more: others,
+		},
+		{
+			name: "same chain", intended: intended, loaded: intended, edit: withActive(listenersOf(ruleMesh+intended, "")),
+			want: proved(), more: others,
+		},
+	})
 }
 
 func TestRulesOfReplicasDuringUpdate(t *testing.T) {

@@ -30,7 +30,7 @@ func TestDifferingRequestIsRepeated(t *testing.T) {
 			})
 			testutil.NoError(t, err)
 			var text strings.Builder
-			testutil.NoError(t, NewReport(plan, results, nil, true).WriteText(&text))
+			testutil.NoError(t, NewReport(Findings{Plan: plan, Results: results, SendsRequests: true}).WriteText(&text))
 			if sent != len(c.tries) || results[0].Outcome != c.want || strings.Contains(text.String(), "varied") != c.varied {
 				t.Errorf("%v: got %s after %d tries, want %s and varied = %t:\n%s", c.tries, results[0].Outcome, sent, c.want, c.varied, &text)
 			}

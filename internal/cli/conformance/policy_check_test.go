@@ -1,0 +1,262 @@
+package conformance
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+const (
+	denyPut   = ", action: DENY, rules: [{to: [{operation: {methods: [PUT]}}]}]"
+	denyWeb   = ", action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]"
+	denyPort  = `, action: DENY, rules: [{to: [{operation: {ports: ["9"]}}]}]`
+	cartsPods = "selector: {matchLabels: {app: cart}}"
+)
+
+func onService(name string) string { return strings.Replace(onCart, "cart", name, 1) }
+func onWaypoint(name string) string {
+	return strings.Replace(onGateway, "name: waypoint", "name: "+name, 1)
+}
+
+func gatewayYAML(name, class string) string {
+	return fmt.Sprintf("---\n{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: %s}, spec: {gatewayClassName: %s}}\n",
+		name, class)
+}
+
+// serviceYAML returns a Service with an HTTP port. spec has further fields.
+func serviceYAML(name, labels, spec string) string {
+	return fmt.Sprintf(`---
+{apiVersion: v1, kind: Service, metadata: {name: %s, labels: {%s}}, spec: {selector: {app: %[1]s}, ports: [{name: http, port: 80}], %[3]s}}
+`, name, labels, spec)
+}
+
+func podYAML(app, labels string) string {
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {name: %s, labels: {app: %[1]s, %s}}, spec: {}}\n", app, labels)
+}
+
+// reportFor returns the report for a waypoint that has what istiod would send it.
+func reportFor(t *testing.T, text, release, userAgent string, services ...string) *Report {
+	set := readRuleSet(text)
+	o := RuleOptions{Options: Options{Gateway: "shop/waypoint", Services: services}}
+	rules := testutil.Must(CheckRules(t.Context(), set, o, []DumpSource{replicaWith(listenersOf(text, release), userAgent)}))
+	return NewReport(Findings{Plan: &TestRequestPlan{}, Rules: rules, Policies: CheckPolicies(set, o, rules)})
+}
+
+func TestPolicyStatus(t *testing.T) {
+	p := func(spec string) string { return rulePolicy("p", spec) }
+	onWeb := p(onService("web") + denyPut)
+	web := func(waypoint string) string { return serviceYAML("web", "istio.io/use-waypoint: "+waypoint, "") }
+	second := gatewayYAML("second", "istio-waypoint")
+	headless := serviceYAML("web", "", "clusterIP: None")
+	tcp := strings.Replace(serviceYAML("web", "", ""), "http", "tcp", 1)
+	cartPod := podYAML("cart", "")
+	custom := ", action: CUSTOM, provider: {name: opa}, rules: [{}]"
+	sourceIP := p(onCart + ", action: DENY, rules: [{from: [{source: {ipBlocks: [10.0.0.1]}}]}]")
+	users := p(onCart + `, rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`)
+	jwtRules := ", jwtRules: [" + loginRule + "]"
+	const absent PolicyStatus = ""
+	for _, test := range []struct {
+		name, objects, release, userAgent string
+		replace                           []string // in ruleMesh
+		services                          []string
+		want                              PolicyStatus
+		text                              string // in the policy's line
+	}{
+		{name: "Service", objects: p(onCart + denyPut), want: PolicyAttached},
+		{name: "Gateway", objects: p(onGateway+denyPut) + cartPod, want: PolicyAttached},
+		{name: "dry run", objects: rulePolicy(`p, annotations: {istio.io/dry-run: "true"}`, onCart+denyPut), want: PolicyDryRun},
+		{
+			name: "dry run without a target", objects: rulePolicy(`p, annotations: {istio.io/dry-run: "true"}`, onService("gone")+denyPut),
+			services: []string{"Service/shop/cart"}, want: absent,
+		},
+		{
+			name: "second waypoint", objects: second + web("second") + onWeb,
+			want: PolicyElsewhere, text: "waypoint conformance second -n shop",
+		},
+		{name: "Gateway of a second waypoint", objects: second + web("second") + p(onWaypoint("second")+denyPut), want: PolicyElsewhere},
+		{
+			name: "canary", objects: second + serviceYAML("web", "istio.io/use-waypoint-canary: second", "") + onWeb,
+			want: PolicyAttached, text: "waypoint conformance second -n shop",
+		},
+		{
+			name: "at the canary", objects: second + web("second, istio.io/use-waypoint-canary: waypoint") + onWeb,
+			want: PolicyAttached, text: "waypoint conformance second -n shop",
+		},
+		{name: "ingress gateway", objects: gatewayYAML("edge", "istio") + p(onWaypoint("edge")+denyPut), want: PolicyElsewhere, text: "shop/edge"},
+		{name: "ztunnel", objects: p(cartsPods+denyPort) + cartPod, want: PolicyElsewhere, text: "ztunnel"},
+		{name: "ztunnel without pods", objects: p(cartsPods+denyPort) + podYAML("other", ""), want: PolicyElsewhere, text: "ztunnel"},
+		{name: "ztunnel without Service", objects: p("selector: {matchLabels: {app: job}}" + denyPort), want: PolicyElsewhere, text: "ztunnel"},
+		{
+			name: "pods admit only the waypoint", objects: cartPod + p(cartsPods+", rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]"),
+			want: PolicyElsewhere,
+		},
+		{
+			name:    "pods deny all but the waypoint",
+			objects: cartPod + p(cartsPods+", action: DENY, rules: [{from: [{source: {notPrincipals: [cluster.local/ns/shop/sa/waypoint]}}]}]"),
+			want:    PolicyElsewhere,
+		},
+		{name: "sidecar", objects: p(cartsPods+denyPut) + podYAML("cart", `sidecar.istio.io/inject: "true"`), want: PolicyElsewhere, text: "sidecars"},
+
+		{name: "label none", objects: web("none") + onWeb, want: PolicyNotEnforced, text: "does not use a waypoint"},
+		{name: "misspelled label", objects: web("waypiont") + onWeb, want: PolicyNotEnforced, text: "shop/waypiont, which does not exist"},
+		{name: "renamed Gateway", objects: p(onWaypoint("old") + denyPut), want: PolicyNotEnforced, text: "shop/old does not exist"},
+		{name: "unused Gateway", objects: second + p(onWaypoint("second")+denyPut), want: PolicyNotEnforced, text: "protects nothing"},
+		{
+			name: "former Gateway among the targets", objects: p(strings.Replace(onGateway, "}]", "}, {kind: Gateway, group: gateway.networking.k8s.io, name: old}]", 1)),
+			want: PolicyAttached,
+		},
+		{name: "headless", objects: headless + onWeb, want: PolicyNotEnforced, text: "headless"},
+		{name: "headless behind a Gateway policy", objects: headless + p(onGateway+denyPut), want: PolicyNotEnforced, text: "headless"},
+		{
+			name: "headless twin", objects: strings.Replace(headless, "app: web", "app: cart", 1) + p(onGateway+denyPut),
+			want: PolicyAttached,
+		},
+		{
+			name: "namespace outside the mesh", objects: p(onCart+denyPut) + cartPod, replace: []string{"istio.io/dataplane-mode: ambient, ", ""},
+			want: PolicyNotEnforced, text: "not in the ambient mesh",
+		},
+		{
+			name: "namespace outside the mesh, without pods", objects: p(onCart + denyPut), replace: []string{"istio.io/dataplane-mode: ambient, ", ""},
+			want: PolicyNotChecked, text: "ambient mesh",
+		},
+		{
+			name: "only the pods are enrolled", objects: p(onCart+denyPut) + podYAML("cart", "istio.io/dataplane-mode: ambient"),
+			replace: []string{"istio.io/dataplane-mode: ambient, ", ""}, want: PolicyAttached,
+		},
+		{
+			name: "waypoint rejects the namespace", want: PolicyNotEnforced, text: "allowedRoutes",
+			objects: gatewayYAML("shared, namespace: infra", "istio-waypoint") + web("shared, istio.io/use-waypoint-namespace: infra") + onWeb,
+		},
+		{name: "waypoint not in the input", objects: web("shared, istio.io/use-waypoint-namespace: infra") + onWeb, want: PolicyNotChecked, text: "infra/shared"},
+		{name: "HTTP rule at ztunnel", objects: p(cartsPods + denyPut), want: PolicyNotEnforced, text: "ztunnel cannot inspect HTTP"},
+		{name: "selector without pods", objects: p("selector: {matchLabels: {app: crat}}"+denyPort) + cartPod, want: PolicyNotEnforced, text: "matches no pods"},
+		{name: "waypoint hides the client", objects: p(cartsPods+denyWeb) + cartPod, want: PolicyNotEnforced, text: "shop/waypoint"},
+		{
+			name: "waypoint denies the hidden client", objects: p(cartsPods+denyWeb) + rulePolicy("same", onCart+denyWeb) + cartPod,
+			want: PolicyElsewhere,
+		},
+		{
+			name: "pods deny the waypoint", objects: cartPod + p(cartsPods+", rules: [{from: [{source: {namespaces: [web]}}]}]"),
+			want: PolicyNotEnforced, text: "shop/waypoint",
+		},
+		{name: "provider", objects: p(onCart+custom) + opaMesh, want: PolicyAttached},
+		{name: "undefined provider", objects: p(onCart+custom) + strings.Replace(opaMesh, "opa,", "other,", 1), want: PolicyNotEnforced, text: "not defined"},
+		{name: "invalid provider", objects: p(onCart+custom) + strings.Replace(opaMesh, "9000", "0", 1), want: PolicyNotEnforced, text: "invalid port"},
+		{
+			name: "HTTP provider on TCP", objects: tcp + p(onService("web")+custom) + strings.Replace(opaMesh, "Grpc", "Http", 1),
+			want: PolicyNotEnforced, text: "uses HTTP",
+		},
+		{name: "source IP on a new Envoy", objects: sourceIP, userAgent: "envoy", want: PolicyAttached},
+		{name: "source IP on an old Envoy", objects: sourceIP, release: "1.31.3", userAgent: "envoy", want: PolicyNotEnforced, text: "denies no clients"},
+		{name: "source IP on an old gowaypoint", objects: sourceIP, release: "1.27", userAgent: gowaypointUserAgent, want: PolicyAttached},
+		{name: "source IP on an unknown proxy", objects: sourceIP, release: "1.27", want: PolicyNotChecked, text: "which proxy"},
+		{name: "JWT rule", objects: users + cartPod + authentication("login", onGateway+jwtRules), want: PolicyAttached},
+		{name: "JWT rule without authentication", objects: users + cartPod, want: PolicyNotEnforced, text: "no RequestAuthentication"},
+		{name: "authentication", objects: authentication("p", onCart+jwtRules), want: PolicyAttached},
+		{name: "authentication at ztunnel", objects: authentication("p", cartsPods+jwtRules), want: PolicyNotEnforced, text: "no token is verified"},
+		{name: "authentication without a waypoint", objects: web("none") + authentication("p", onService("web")+jwtRules), want: PolicyNotEnforced},
+
+		{name: "outside --for", objects: web("none") + onWeb, services: []string{"Service/shop/cart"}, want: absent},
+		{name: "selector outside --for", objects: web("none") + p(cartsPods+denyPut), services: []string{"Service/shop/web"}, want: absent},
+		{name: "within --for", objects: web("none") + onWeb, services: []string{"Service/shop/web"}, want: PolicyNotEnforced},
+		{
+			name: "other target outside --for", objects: web("none") + p(strings.Replace(onCart, "}]", `}, {kind: Service, group: "", name: web}]`, 1)),
+			services: []string{"Service/shop/cart"}, want: PolicyAttached,
+		},
+		{name: "other namespace", objects: "---\n{apiVersion: v1, kind: Namespace, metadata: {name: web}}\n" + rulePolicy("p, namespace: web", onCart), want: absent},
+		{
+			name:    "root namespace",
+			objects: rulePolicy("p, namespace: istio-system", "targetRefs: [{kind: GatewayClass, group: gateway.networking.k8s.io, name: istio-waypoint}]"),
+			want:    PolicyAttached,
+		},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			text := strings.NewReplacer(test.replace...).Replace(ruleMesh) + test.objects
+			report := reportFor(t, text, test.release, test.userAgent, test.services...)
+			var got PolicyResult
+			for _, r := range report.Policies {
+				if strings.HasSuffix(r.Name, "/p") {
+					got = r
+				}
+			}
+			if got.Status != test.want || !strings.Contains(describePolicy(&got), test.text) {
+				t.Errorf("got %+v, want the status %q and the text %q", got, test.want, test.text)
+			}
+			wantCode := 0
+			if test.want == PolicyNotEnforced || test.want == PolicyNotChecked {
+				wantCode = 2
+			}
+			if code := report.ExitCode(true); code != wantCode && test.services == nil {
+				t.Errorf("the exit code with --strict is %d, want %d:\n%s", code, wantCode, textOf(t, report))
+			}
+		})
+	}
+}
+
+// TestEveryPolicyIsReported generates meshes whose policies have a known fate. Each
+// must be in the JSON report, and --strict must fail exactly if one is not enforced.
+func TestEveryPolicyIsReported(t *testing.T) {
+	seen := map[PolicyStatus]int{}
+	for seed := range testutil.Scaled(60) {
+		random := rand.New(rand.NewPCG(uint64(seed), 0))
+		text := ruleMesh + podYAML("cart", "") + gatewayYAML("second", "istio-waypoint") + serviceYAML("other", "istio.io/use-waypoint: second", "")
+		type target struct {
+			spec string
+			want PolicyStatus
+		}
+		targets := []target{
+			{onCart, PolicyAttached},
+			{onGateway, PolicyAttached},
+			{onWaypoint("second"), PolicyElsewhere},
+			{onWaypoint("old"), PolicyNotEnforced},
+			{onService("deleted"), PolicyNotEnforced},
+			{cartsPods, PolicyElsewhere},
+		}
+		labels := []target{
+			{"", PolicyAttached},
+			{"istio.io/use-waypoint: second", PolicyElsewhere},
+			{"istio.io/use-waypoint: none", PolicyNotEnforced},
+			{"istio.io/use-waypoint: typo", PolicyNotEnforced},
+		}
+		for i := range 3 {
+			name, label := fmt.Sprint("s", i), labels[random.IntN(len(labels))]
+			text += serviceYAML(name, label.spec, "") + podYAML(name, "")
+			targets = append(targets, target{onService(name), label.want})
+		}
+		want := map[string]PolicyStatus{}
+		for i := range 1 + random.IntN(4) {
+			name, chosen := fmt.Sprint("p", i), targets[random.IntN(len(targets))]
+			want["shop/"+name] = chosen.want
+			if random.IntN(4) == 0 {
+				want["shop/"+name] = PolicyDryRun
+				name += `, annotations: {istio.io/dry-run: "true"}`
+			}
+			text += rulePolicy(name, chosen.spec+denyPort)
+		}
+		report := reportFor(t, text, "", "envoy")
+		var printed Report
+		testutil.NoError(t, json.Unmarshal(testutil.Must(json.Marshal(report)), &printed))
+		if len(printed.Policies) != len(want) {
+			t.Fatalf("seed %d: got %+v, want %v", seed, printed.Policies, want)
+		}
+		for _, p := range printed.Policies {
+			seen[p.Status]++
+			if p.Status != want[p.Name] {
+				t.Errorf("seed %d: got %+v, want %s", seed, p, cmp.Or(want[p.Name], "no such policy"))
+			}
+		}
+		hasGap := slices.ContainsFunc(printed.Policies, func(p PolicyResult) bool { return p.Status == PolicyNotEnforced })
+		if report.ExitCode(false) != 0 || (report.ExitCode(true) == 2) != hasGap {
+			t.Errorf("seed %d: the exit codes are %d and %d for\n%s", seed, report.ExitCode(false), report.ExitCode(true), textOf(t, report))
+		}
+	}
+	if len(seen) < 4 && !testing.Short() {
+		t.Errorf("the meshes have only the statuses %v", seen)
+	}
+}
