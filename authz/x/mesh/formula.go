@@ -1,8 +1,6 @@
 package mesh
 
 import (
-	"fmt"
-
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/solver"
 )
@@ -58,12 +56,7 @@ func (r *Rule) ApplyToView(v solver.View) solver.View {
 		return v
 	}
 	w := &r.Rewrite
-	if w.Prefix+w.Path+w.Regex != "" {
-		change := fmt.Sprintf("%q%t", []string{r.Path.Prefix, r.Path.Exact, r.Path.Regex, w.Prefix, w.Path, w.Regex, w.Substitution},
-			r.Path.segments)
-		v.Rewrite(solver.Path, change)
-		v.Rewrite(solver.Header(":path"), change)
-	}
+	v = r.PathRewrite().ApplyToView(v)
 	if w.Host != "" {
 		v.Fix(solver.Host, w.Host)
 	}

@@ -75,8 +75,22 @@ func (s *Solver) automaton(expr string) *automaton {
 	if a := s.automata[expr]; a != nil {
 		return a
 	}
-	if len(s.automata) == maxAutomata {
+	if len(s.automata) >= maxAutomata {
 		clear(s.automata)
+	}
+	a := &automaton{program: s.compile(expr), states: map[string]*state{}, classes: map[uint32]byteSet{}}
+	if text, complete := a.program.Prefix(); complete && strings.Trim(text, printable) == "" {
+		a.literal = valuesOf(text)[0]
+	}
+	a.start = a.state([]uint32{uint32(a.program.Start)})
+	s.automata[expr] = a
+	return a
+}
+
+// compile returns the program for a regular expression, or for the name of a preimage.
+func (s *Solver) compile(expr string) *syntax.Prog {
+	if p, ok := s.preimages[expr]; ok {
+		return s.compilePreimage(p)
 	}
 	re, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
@@ -84,17 +98,11 @@ func (s *Solver) automaton(expr string) *automaton {
 		re = &syntax.Regexp{Op: syntax.OpNoMatch}
 	}
 	dropOuterAnchors(re, true, true)
-	a := &automaton{states: map[string]*state{}, classes: map[uint32]byteSet{}}
-	a.program, _ = syntax.Compile(re.Simplify()) // it never fails
-	if slices.ContainsFunc(a.program.Inst, func(in syntax.Inst) bool { return in.Op == syntax.InstEmptyWidth }) {
+	program, _ := syntax.Compile(re.Simplify()) // it never fails
+	if slices.ContainsFunc(program.Inst, func(in syntax.Inst) bool { return in.Op == syntax.InstEmptyWidth }) {
 		s.fail(fmt.Errorf("the solver does not support the anchors in the regular expression %q", expr))
 	}
-	if text, complete := a.program.Prefix(); complete && strings.Trim(text, printable) == "" {
-		a.literal = valuesOf(text)[0]
-	}
-	a.start = a.state([]uint32{uint32(a.program.Start)})
-	s.automata[expr] = a
-	return a
+	return program
 }
 
 // dropOuterAnchors removes the anchors that a full match implies. first and last
@@ -183,7 +191,9 @@ func (a *automaton) edges(st *state) []edge {
 	return st.edges
 }
 
-func (a *automaton) matches(text string) bool {
+func (a *automaton) matches(text string) bool { return a.stateAfter(text).accepts }
+
+func (a *automaton) stateAfter(text string) *state {
 	st := a.start
 	for _, c := range []byte(text) {
 		var one byteSet
@@ -194,7 +204,7 @@ func (a *automaton) matches(text string) bool {
 			}
 		}
 	}
-	return st.accepts
+	return st
 }
 
 // A prefix is a string, with the state of each automaton after it.

@@ -64,7 +64,8 @@ type Solver struct {
 	variables map[variableKey]*variable
 	present   []*variable // those that every request has
 	automata  map[string]*automaton
-	values    map[string]*value // results of choose
+	preimages map[string]preimage // by the name that stands for an expression
+	values    map[string]*value   // results of choose
 
 	trail     []Formula   // the assumptions of the current search, in order
 	decisions []int       // the index in trail at which each level starts
@@ -82,6 +83,7 @@ func New(o Options) *Solver {
 		byKey:     map[string]Formula{setKey(nil): True},
 		variables: map[variableKey]*variable{},
 		automata:  map[string]*automaton{},
+		preimages: map[string]preimage{},
 		values:    map[string]*value{},
 	}
 }
