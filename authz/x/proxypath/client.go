@@ -134,6 +134,9 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 			}
 		}
 	}
+	if len(all) == 0 && isOutsideInCounterpart(set, pod, o) {
+		all = []client{newClient(identity, pod, istio.NotInMesh)}
+	}
 	// istiod names the account after the Gateway and its class.
 	missingGateway := pod.Namespace + "/" + strings.TrimSuffix(pod.ServiceAccount, "-istio")
 	switch {
@@ -168,6 +171,20 @@ func workloadsOf(set *manifest.Set, pod *istio.Workload) []*istio.Workload {
 	return slices.DeleteFunc(set.Counterpart.Workloads(pod.Namespace), func(w *istio.Workload) bool {
 		return isOther(w) || w.Mode != istio.ModeUnknown
 	})
+}
+
+// isOutsideInCounterpart reports whether the other side of a diff has workloads with the
+// namespace and account of pod, all of them outside the mesh. Anyone can connect from
+// there, so adding or deleting such a client is not a change.
+func isOutsideInCounterpart(set *manifest.Set, pod *istio.Workload, o *Options) bool {
+	if set.Counterpart == nil {
+		return false
+	}
+	workloads := workloadsOf(set.Counterpart, pod)
+	mayBeInside := func(w *istio.Workload) bool {
+		return w.Gateway || !slices.Equal(clientModes(set.Counterpart, w, o), []istio.Mode{istio.NotInMesh})
+	}
+	return len(workloads) > 0 && !slices.ContainsFunc(workloads, mayBeInside)
 }
 
 // podOf returns a pod with the namespace and service account of identity. They
