@@ -20,10 +20,7 @@ func (a AllowedRoutes) Allows(gatewayNamespace, namespace string, labels map[str
 	case "All":
 		return true
 	case "Selector":
-		// The API server adds this label to every Namespace.
-		all := map[string]string{"kubernetes.io/metadata.name": namespace}
-		maps.Copy(all, labels)
-		return a.Selector != nil && a.Selector.Selects(all)
+		return a.Selector != nil && a.Selector.SelectsNamespace(namespace, labels)
 	}
 	return gatewayNamespace == namespace
 }
@@ -31,10 +28,21 @@ func (a AllowedRoutes) Allows(gatewayNamespace, namespace string, labels map[str
 // A LabelSelector is a Kubernetes label selector.
 type LabelSelector struct {
 	MatchLabels      map[string]string
-	MatchExpressions []struct {
-		Key, Operator string
-		Values        []string
-	}
+	MatchExpressions []LabelExpression
+}
+
+// A LabelExpression is one of the matchExpressions of a [LabelSelector].
+type LabelExpression struct {
+	Key, Operator string
+	Values        []string
+}
+
+// SelectsNamespace reports whether s matches the Namespace with the given name and labels.
+func (s *LabelSelector) SelectsNamespace(name string, labels map[string]string) bool {
+	// The API server adds this label to every Namespace.
+	all := map[string]string{"kubernetes.io/metadata.name": name}
+	maps.Copy(all, labels)
+	return s.Selects(all)
 }
 
 // Selects reports whether s matches labels.

@@ -102,6 +102,10 @@ type destinationSpec struct {
 	Port         struct{ Number uint16 }
 }
 
+func (d *destinationSpec) backend(namespace string) Backend {
+	return Backend{Qualify(d.Host, namespace), d.Port.Number, d.Subset}
+}
+
 type virtualServiceRule struct {
 	Match []struct {
 		URI, Method, Authority               StringMatch
@@ -166,15 +170,18 @@ func (r *Route) parseVirtualService(text []byte) error {
 func (r *Route) virtualServiceAction(in *virtualServiceRule) Rule {
 	rule := Rule{Route: r}
 	for _, to := range in.Route {
-		if d := to.Destination; to.Weight > 0 || len(in.Route) == 1 {
-			rule.Backends = append(rule.Backends, Backend{Qualify(d.Host, r.Namespace), d.Port.Number, d.Subset})
+		backend := to.Destination.backend(r.Namespace)
+		if to.Weight > 0 || len(in.Route) == 1 {
+			rule.Backends = append(rule.Backends, backend)
+		} else {
+			rule.Standby = append(rule.Standby, backend)
 		}
 	}
 	if in.Mirror != nil {
-		rule.Mirrors = append(rule.Mirrors, Qualify(in.Mirror.Host, r.Namespace))
+		rule.Mirrors = append(rule.Mirrors, in.Mirror.backend(r.Namespace))
 	}
 	for _, m := range in.Mirrors {
-		rule.Mirrors = append(rule.Mirrors, Qualify(m.Destination.Host, r.Namespace))
+		rule.Mirrors = append(rule.Mirrors, m.Destination.backend(r.Namespace))
 	}
 	w, headers := &rule.Rewrite, in.Headers.Request
 	for _, name := range slices.Sorted(maps.Keys(headers.Set)) {
@@ -225,6 +232,7 @@ func namedMatches(byName map[string]StringMatch, negated bool) []NamedMatch {
 
 type referenceSpec struct {
 	Kind, Namespace, Name string
+	SectionName           string
 	Port                  uint16
 	Weight                *int
 }
@@ -271,6 +279,7 @@ func (r *Route) parseHTTPRoute(text []byte) error {
 			r.Parents = append(r.Parents, Parent{p.Kind, namespace, p.Name, p.Port})
 		} else {
 			r.Gateways = append(r.Gateways, namespace+"/"+p.Name)
+			r.Listeners = append(r.Listeners, ListenerRef{namespace + "/" + p.Name, p.SectionName, p.Port})
 		}
 	}
 	for i := range spec.Rules {
@@ -302,8 +311,11 @@ func (r *Route) httpRouteAction(in *httpRouteRule) Rule {
 		return ServiceHost(cmp.Or(to.Namespace, r.Namespace), to.Name)
 	}
 	for _, to := range in.BackendRefs {
+		backend := Backend{Host: host(to), Port: to.Port}
 		if to.Weight == nil || *to.Weight > 0 {
-			rule.Backends = append(rule.Backends, Backend{Host: host(to), Port: to.Port})
+			rule.Backends = append(rule.Backends, backend)
+		} else {
+			rule.Standby = append(rule.Standby, backend)
 		}
 	}
 	w := &rule.Rewrite
@@ -312,7 +324,8 @@ func (r *Route) httpRouteAction(in *httpRouteRule) Rule {
 			rule.Backends = nil
 		}
 		if f.RequestMirror != nil {
-			rule.Mirrors = append(rule.Mirrors, host(f.RequestMirror.BackendRef))
+			to := f.RequestMirror.BackendRef
+			rule.Mirrors = append(rule.Mirrors, Backend{Host: host(to), Port: to.Port})
 		}
 		for _, h := range f.RequestHeaderModifier.Set {
 			w.addHeader(&w.Set, h.Name, h.Value)

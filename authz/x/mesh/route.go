@@ -24,6 +24,8 @@ type Route struct {
 	// Gateways lists the gateways that the route attaches to, as namespace/name.
 	// For a VirtualService, "mesh" stands for sidecars and waypoints.
 	Gateways []string
+	// Listeners has the details of each Gateway in the parentRefs of an HTTPRoute.
+	Listeners []ListenerRef
 	// Parents lists the Services and ServiceEntries that an HTTPRoute attaches
 	// to.
 	Parents []Parent
@@ -39,6 +41,13 @@ type Parent struct {
 	Port                  uint16 // 0 for all ports
 }
 
+// A ListenerRef selects the listeners of a Gateway that an HTTPRoute attaches to.
+type ListenerRef struct {
+	Gateway string // namespace/name
+	Name    string // empty for any listener
+	Port    uint16 // 0 for any port
+}
+
 // A Rule is one match of a route together with its action. A rule with several
 // matches in the manifest becomes several Rules.
 type Rule struct {
@@ -47,8 +56,10 @@ type Rule struct {
 	// Backends lists the destinations with a weight above zero. It is empty if
 	// the proxy responds by itself, as for a redirect.
 	Backends []Backend
-	// Mirrors lists the hosts that receive a copy of the request.
-	Mirrors []string
+	// Standby lists the destinations with a weight of zero.
+	Standby []Backend
+	// Mirrors lists the destinations that receive a copy of the request.
+	Mirrors []Backend
 	Rewrite Rewrite
 }
 

@@ -125,7 +125,7 @@ func TestParseSpec(t *testing.T) {
 	for _, c := range []struct{ kind, spec, want string }{
 		{
 			virtualService, "{hosts: [cart], http: [{route: [{destination: {host: a, subset: v1, port: {number: 80}}}], mirror: {host: m.x.svc.other}, mirrors: [{destination: {host: n.example}}]}]}",
-			"[cart] [mesh] [] [{a.shop.svc.cluster.local 80 v1}] [m.x.svc.cluster.local n.example]",
+			"[cart] [mesh] [] [{a.shop.svc.cluster.local 80 v1}] [{m.x.svc.cluster.local 0 } {n.example 0 }]",
 		},
 		{
 			virtualService, "{gateways: [mesh, a, ./b, x/c, d.y.svc.cluster.local], http: [{route: [{destination: {host: a}}, {destination: {host: b.c}, weight: 1}]}]}",
@@ -134,7 +134,7 @@ func TestParseSpec(t *testing.T) {
 		{
 			httpRoute, "{hostnames: [h], parentRefs: [{name: g, namespace: x}, {kind: Service, name: s, port: 80}, {kind: ServiceEntry, name: e}], rules: [{backendRefs: " +
 				"[{name: a, weight: 0}, {name: b, namespace: x, port: 81}, {kind: Hostname, name: c.example, weight: 1}], filters: [{requestMirror: {backendRef: {name: m}}}]}]}",
-			"[h] [x/g] [{Service shop s 80} {ServiceEntry shop e 0}] [{b.x.svc.cluster.local 81 } {c.example 0 }] [m.shop.svc.cluster.local]",
+			"[h] [x/g] [{Service shop s 80} {ServiceEntry shop e 0}] [{b.x.svc.cluster.local 81 } {c.example 0 }] [{m.shop.svc.cluster.local 0 }]",
 		},
 		{httpRoute, "{rules: [{backendRefs: [{name: a}], filters: [{requestRedirect: {}}]}]}", "[] [] [] [] []"},
 		{virtualService, "{http: [{match: [{headers: {'@request.auth.claims.a': {exact: b}}}]}]}", "error: the match on @"},

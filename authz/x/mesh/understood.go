@@ -18,12 +18,15 @@ var understood = map[string][]string{
 	"RequestAuthentication": {"*"},
 	"PeerAuthentication":    {"*"},
 	"ServiceEntry":          {"*"},
-	"Gateway":               {"*"},
-	"IstioOperator":         {"*"},
+
+	// A decision assumes that the fields that it does not evaluate suit the policies.
+	// A comparison names those that change.
+	"Gateway":       {"*"},
+	"IstioOperator": {"*"},
+	"ProxyConfig":   {"*"},
 
 	// These cannot affect a decision.
 	"GatewayClass":   {"*"},
-	"ProxyConfig":    {"*"},
 	"ReferenceGrant": {"*"},
 	"Telemetry":      {"*"},
 	"WorkloadGroup":  {"*"},

@@ -75,8 +75,8 @@ func (p *migrationPlanner) checkRoutes(s *backedService, sources []sidecarPolicy
 			continue
 		}
 		for _, rule := range r.Rules {
-			hosts := slices.Clone(rule.Mirrors)
-			for _, to := range rule.Backends {
+			var hosts []string
+			for _, to := range slices.Concat(rule.Mirrors, rule.Backends) {
 				hosts = append(hosts, to.Host)
 			}
 			for _, host := range hosts {

@@ -1,6 +1,7 @@
 package policydiff
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,15 +19,18 @@ type AccountChange struct {
 }
 
 // AccountChanges returns the identities of the workloads and Gateways whose
-// service account differs between two sets, for [Options.AccountChanges].
+// service account differs between two sets, for [Options.AccountChanges]. That
+// includes those that [Renames] finds.
 func AccountChanges(before, after *manifest.Set) []AccountChange {
 	var all []AccountChange
-	add := func(namespace, was, is string) {
-		c := AccountChange{before.Principal(namespace, was), after.Principal(namespace, is)}
-		if was != is && !slices.Contains(all, c) {
+	add := func(old, now istio.Object, was, is string) {
+		c := AccountChange{before.Principal(old.Namespace, was), after.Principal(now.Namespace, is)}
+		isChanged := was != is || old.Namespace != now.Namespace
+		if isChanged && !slices.Contains(all, c) {
 			all = append(all, c)
 		}
 	}
+	renames := Renames(before, after)
 	// A workload with conflicting definitions has several accounts.
 	accounts := func(set *manifest.Set) map[[2]string][]string {
 		out := map[[2]string][]string{}
@@ -37,20 +41,31 @@ func AccountChanges(before, after *manifest.Set) []AccountChange {
 		}
 		return out
 	}
-	old := accounts(before)
+	oldAccounts := accounts(before)
 	for i := range after.Mesh.Workloads {
 		w := &after.Mesh.Workloads[i]
-		if was := old[[2]string{w.Namespace, w.Name}]; was != nil && !slices.Contains(was, w.ServiceAccount) {
-			add(w.Namespace, was[0], w.ServiceAccount)
+		now := workloadObject(w)
+		old := cmp.Or(renames[now], now)
+		was := oldAccounts[[2]string{old.Namespace, old.Name}]
+		if slices.Contains(was, w.ServiceAccount) {
+			add(old, now, w.ServiceAccount, w.ServiceAccount)
+		} else if was != nil {
+			add(old, now, was[0], w.ServiceAccount)
 		}
 	}
 	for i := range after.Mesh.Gateways {
 		g := &after.Mesh.Gateways[i]
-		if was := before.GatewayByName(g.Namespace, g.Name); was != nil && !was.IsWaypoint() && !g.IsWaypoint() {
-			add(g.Namespace, manifest.GatewayAccount(was), manifest.GatewayAccount(g))
+		now := manifest.GatewayObject(g.Namespace, g.Name)
+		old := cmp.Or(renames[now], now)
+		if was := before.GatewayByName(old.Namespace, old.Name); was != nil && !was.IsWaypoint() && !g.IsWaypoint() {
+			add(old, now, manifest.GatewayAccount(was), manifest.GatewayAccount(g))
 		}
 	}
 	return all
+}
+
+func workloadObject(w *istio.Workload) istio.Object {
+	return istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
 }
 
 // varyAccounts repeats the requests for the new identity of each client.

@@ -16,11 +16,12 @@ import (
 //
 // A destination replaces a deleted one that has the same pods or hosts. If labels
 // were only added or removed, it also replaces one whose name differs by a prefix
-// or suffix, or one of the same name in another namespace.
+// or suffix, or one of the same name in another namespace. A waypoint or another
+// Gateway replaces a deleted one of its kind that has the same namespace or name.
 func Renames(before, after *manifest.Set) map[istio.Object]istio.Object {
-	deleted := destinationsOnlyIn(before, after)
+	deleted := append(destinationsOnlyIn(before, after), gatewaysOnlyIn(before, after)...)
 	out := map[istio.Object]istio.Object{}
-	for _, added := range destinationsOnlyIn(after, before) {
+	for _, added := range append(destinationsOnlyIn(after, before), gatewaysOnlyIn(after, before)...) {
 		best := 0
 		for i := range deleted {
 			if n := added.similarity(&deleted[i]); n > best {
@@ -44,9 +45,7 @@ func StandIns(set, other *manifest.Set) map[istio.Object]*manifest.Set {
 	if len(absent) == 0 || (len(set.Policies) > 0 && len(Destinations(set)) == 0) {
 		return nil
 	}
-	standIn := other.WithPolicies(set.Policies)
-	standIn.AbsentGateways = other.AbsentGateways
-	standIn.Counterpart = other.Counterpart
+	standIn := withPoliciesOf(other, set)
 	out := map[istio.Object]*manifest.Set{}
 	for _, d := range absent {
 		out[d.Object] = standIn
@@ -104,10 +103,40 @@ func sharesPodPort(set *manifest.Set, s *istio.Service, other istio.Object) bool
 	return false
 }
 
-// A destination is a Service, ServiceEntry or workload.
+// A destination is a Service, ServiceEntry, workload or Gateway.
 type destination struct {
 	istio.Object
-	labels map[string]string // of its pods, or its hosts as keys
+	labels map[string]string // of its pods; or its hosts, or its kind of Gateway, as keys
+	users  map[string]bool   // the routes and Services that refer to a Gateway
+}
+
+func gatewaysOnlyIn(set, other *manifest.Set) (out []destination) {
+	for i := range set.Mesh.Gateways {
+		g := &set.Mesh.Gateways[i]
+		if other.GatewayByName(g.Namespace, g.Name) != nil {
+			continue
+		}
+		d := destination{
+			Object: manifest.GatewayObject(g.Namespace, g.Name),
+			labels: map[string]string{"gateway": ""},
+			users:  map[string]bool{},
+		}
+		if g.IsWaypoint() {
+			d.labels = map[string]string{"waypoint": ""}
+		}
+		for _, r := range set.Routes() {
+			if slices.Contains(r.Gateways, g.Namespace+"/"+g.Name) {
+				d.users[r.String()] = true
+			}
+		}
+		for j := range set.Mesh.Services {
+			if s := &set.Mesh.Services[j]; s.Waypoint != nil && *s.Waypoint == d.Object {
+				d.users[manifest.ObjectName(s.Object)] = true
+			}
+		}
+		out = append(out, d)
+	}
+	return out
 }
 
 func destinationsOnlyIn(set, other *manifest.Set) []destination {
@@ -118,7 +147,7 @@ func destinationsOnlyIn(set, other *manifest.Set) []destination {
 	var out []destination
 	for i := range set.Mesh.Services {
 		s := &set.Mesh.Services[i]
-		d := destination{s.Object, s.Selector}
+		d := destination{Object: s.Object, labels: s.Selector}
 		if s.Kind == "ServiceEntry" {
 			d.labels = map[string]string{}
 			for _, host := range set.ServiceEntryHosts(s.Object) {
@@ -132,7 +161,7 @@ func destinationsOnlyIn(set, other *manifest.Set) []destination {
 	for i := range set.Mesh.Workloads {
 		w := &set.Mesh.Workloads[i]
 		if o := (istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}); !shared[o] {
-			out = append(out, destination{o, w.Labels})
+			out = append(out, destination{Object: o, labels: w.Labels})
 		}
 	}
 	return out
@@ -149,6 +178,11 @@ func (d *destination) similarity(old *destination) int {
 		score = min(len(d.Name), len(old.Name))
 	}
 	const samePods = 1000 // exceeds the length of any name
+	for user := range d.users {
+		if old.users[user] {
+			score += samePods
+		}
+	}
 	switch {
 	case len(d.labels) > 0 && d.Namespace == old.Namespace && maps.Equal(d.labels, old.labels):
 		return samePods + score

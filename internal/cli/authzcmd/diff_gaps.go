@@ -29,6 +29,36 @@ func (di *differ) gaps(c *comparison) (out []string) {
 	return out
 }
 
+// findGaps records the edits beside the policies that no comparison in found covers.
+func (di *differ) findGaps(found []*serviceChanges) {
+	var sides [2]policydiff.PolicyRevision
+	for i, set := range di.sets {
+		sides[i] = policydiff.PolicyRevision{
+			Manifests:   set,
+			PathOptions: di.normalization[i],
+			Options:     di.proxyPathOptions("", di.TCP),
+		}
+	}
+	o := policydiff.GapOptions{FoundChanges: hasDecisionChanges(found)}
+	if di.TargetName != "" {
+		o.Target = di.parseTarget(di.TargetName)
+	}
+	gaps := policydiff.FindGaps(sides[0], sides[1], o)
+	for _, message := range gaps.Incomplete {
+		di.unknownMessages = append(di.unknownMessages, lint.EscapeControlChars(message))
+	}
+	di.changedSettings = gaps.Settings
+}
+
+// describeSettings returns one line that names di.changedSettings, or nothing if there
+// are none.
+func (di *differ) describeSettings() []string {
+	if len(di.changedSettings) == 0 {
+		return nil
+	}
+	return []string{"these settings changed, and may have effects that were not compared: " + di.listNames(di.changedSettings)}
+}
+
 // trustDomainGaps describes the policies that name a trust domain that the new
 // input gives up. A comparison uses the same identity on both sides, but every
 // client's identity changes.

@@ -207,8 +207,13 @@ func (di *differ) describeUnrelated() []string {
 	if len(names) == 0 {
 		return nil
 	}
+	return []string{"changed but not evaluated, and assumed not to affect the mesh: " + di.listNames(names)}
+}
+
+// listNames joins as many of names as suit one line, or all of them with -v.
+func (di *differ) listNames(names []string) string {
 	if limit := 4 * maxListedItems; len(names) > limit && !di.verbose {
 		names = append(names[:limit:limit], fmt.Sprintf("and %d more (use -v to list them)", len(names)-limit))
 	}
-	return []string{lint.EscapeControlChars("changed but not evaluated, and assumed not to affect the mesh: " + strings.Join(names, ", "))}
+	return lint.EscapeControlChars(strings.Join(names, ", "))
 }

@@ -1,0 +1,117 @@
+package manifest
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+)
+
+// classicGatewayGroup is the API group of Istio's own Gateway resource.
+const classicGatewayGroup = "networking.istio.io"
+
+// An Entrance is a port and host on which a gateway serves a route.
+type Entrance struct {
+	// Gateway is the resource that the route refers to.
+	Gateway istio.Object
+	// Selector has the labels of the pods of an Istio Gateway. It is nil for the
+	// Gateway API.
+	Selector map[string]string
+	Port     uint16 // 0 if the input does not show it
+	Host     string // may start with "*"
+
+	listener string
+}
+
+// recordEntrance records the listeners or servers in the spec of a gateway.
+func (r *manifestReader) recordEntrance(gateway istio.Object, spec *documentNode) {
+	all := &r.set.resources.entrances
+	if *all == nil {
+		*all = map[istio.Object][]Entrance{}
+	}
+	for _, l := range spec.memberValue("listeners").elements() {
+		(*all)[gateway] = append((*all)[gateway], Entrance{
+			Gateway:  gateway,
+			Port:     portIn(l, "port"),
+			Host:     cmp.Or(l.stringField("hostname"), "*"),
+			listener: l.stringField("name"),
+		})
+	}
+	for _, server := range spec.memberValue("servers").elements() {
+		for _, host := range stringList(server.memberValue("hosts")) {
+			(*all)[gateway] = append((*all)[gateway], Entrance{
+				Gateway:  gateway,
+				Selector: stringMap(spec.memberValue("selector")),
+				Port:     portIn(server.memberValue("port"), "number"),
+				Host:     host[strings.Index(host, "/")+1:], // without a namespace
+			})
+		}
+	}
+}
+
+// Routes returns the HTTPRoutes and VirtualServices in input order. The caller must
+// not modify the result.
+func (s *Set) Routes() []*mesh.Route { return s.routing.all }
+
+// Entrances returns the places at which gateways serve r. It assumes that each
+// gateway accepts routes from the namespace of r.
+func (s *Set) Entrances(r *mesh.Route) (all []Entrance) {
+	hosts := r.Hosts
+	if len(hosts) == 0 {
+		hosts = []string{"*"}
+	}
+	for _, reference := range r.Gateways {
+		namespace, name, isGateway := strings.Cut(reference, "/")
+		if !isGateway {
+			continue
+		}
+		gateway := GatewayObject(namespace, name)
+		classic := istio.Object{Group: classicGatewayGroup, Kind: "Gateway", Namespace: namespace, Name: name}
+		listeners := s.resources.entrances[gateway]
+		if r.Kind == "VirtualService" && s.resources.entrances[classic] != nil {
+			listeners = s.resources.entrances[classic]
+		}
+		if listeners == nil {
+			listeners = []Entrance{{Gateway: gateway, Host: "*"}}
+		}
+		for _, e := range listeners {
+			if e.Port == 0 || attachesTo(r, reference, &e) {
+				all = append(all, e.narrowedTo(hosts)...)
+			}
+		}
+	}
+	return all
+}
+
+// attachesTo reports whether r selects the listener e of gateway.
+func attachesTo(r *mesh.Route, gateway string, e *Entrance) bool {
+	return r.Kind == "VirtualService" || slices.ContainsFunc(r.Listeners, func(l mesh.ListenerRef) bool {
+		hasName := l.Name == "" || l.Name == e.listener
+		hasPort := l.Port == 0 || l.Port == e.Port
+		return l.Gateway == gateway && hasName && hasPort
+	})
+}
+
+// narrowedTo returns a copy of e for each of a route's hosts that e serves.
+func (e Entrance) narrowedTo(hosts []string) (all []Entrance) {
+	for _, host := range hosts {
+		if mesh.MatchesHost(e.Host, host) {
+			narrowed := e
+			narrowed.Host = host
+			all = append(all, narrowed)
+		} else if mesh.MatchesHost(host, e.Host) {
+			all = append(all, e)
+		}
+	}
+	return all
+}
+
+// TargetPort returns the targetPort of a port of service as it is written, which is a
+// number or the name of a container's port.
+func (s *Set) TargetPort(service istio.Object, port uint16) string {
+	number := strconv.Itoa(int(port))
+	return cmp.Or(s.resources.targetPortMappings[portResolutionKey{service, number}], number)
+}

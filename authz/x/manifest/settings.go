@@ -1,0 +1,249 @@
+package manifest
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// This file records the settings that configure the mesh besides its policies and
+// routes. Most of them are not evaluated, so a comparison can only name them.
+
+// A Setting identifies one value that configures Istio, a gateway or a pod's proxy.
+type Setting struct {
+	// Owner is the Gateway, Service or workload that has the setting. It is the zero
+	// value for Istio's installation, whichever resource holds that.
+	Owner istio.Object
+	// Field is a path such as meshConfig.extensionProviders[sso].envoyExtAuthzHttp.port.
+	// The key of a list item is its name, or else its index.
+	Field string
+}
+
+// String returns the field, with its owner if it has one.
+func (s Setting) String() string {
+	if s.Owner == (istio.Object{}) {
+		return s.Field
+	}
+	return s.Field + " of " + ObjectName(s.Owner)
+}
+
+// Settings returns the values of the settings by owner and field. Each owner in the
+// input has an entry. The values are only for comparison, because they may hold
+// credentials. The caller must not modify the result.
+func (s *Set) Settings() map[istio.Object]map[string]string { return s.resources.settings }
+
+// MeshConfigField starts the field of each MeshConfig setting.
+const MeshConfigField = "meshConfig"
+
+// recordSettings records the settings of the Kubernetes object n.
+func (r *manifestReader) recordSettings(n *documentNode, kind string) {
+	metadata, spec := n.memberValue("metadata"), n.memberValue("spec")
+	group := groupOf(n.stringField("apiVersion"))
+	owner := istio.Object{Group: group, Kind: kind, Namespace: r.namespaceOf(n), Name: metadata.stringField("name")}
+	reader, isKnown := r.readers[kind]
+	isKnown = isKnown && reader.apiGroup == group
+	switch {
+	case kind == "Gateway" && (isKnown || group == classicGatewayGroup):
+		r.settingsOf(owner).add("", spec)
+		r.settingsOf(owner).addAnnotations(metadata)
+		r.recordEntrance(owner, spec)
+	case kind == "ProxyConfig" && group == classicGatewayGroup:
+		r.settingsOf(istio.Object{}).add(ObjectName(owner), spec)
+	case !isKnown:
+	case kind == "Service":
+		r.settingsOf(owner).add("externalTrafficPolicy", spec.memberValue("externalTrafficPolicy"))
+	case kind == "ConfigMap":
+		r.recordConfigMapSettings(owner.Name, n.memberValue("data"))
+	case kind == "IstioOperator" || kind == "Istio":
+		r.settingsOf(istio.Object{}).add("", spec)
+	case kind == "HelmRelease" || kind == "Application":
+		r.recordReleaseSettings(owner.Name, spec)
+	case !reader.affectsAttachment:
+		r.recordPodSettings(workloadObject(owner.Namespace, owner.Name), n)
+	}
+}
+
+func (r *manifestReader) recordPodSettings(owner istio.Object, n *documentNode) {
+	pod := cmp.Or(n.valueAtPath("spec.jobTemplate.spec.template"), n.valueAtPath("spec.template"), n)
+	settings := r.settingsOf(owner)
+	settings.addAnnotations(pod.memberValue("metadata"))
+	for _, c := range pod.valueAtPath("spec.containers").elements() {
+		// These are the containers of istiod, and of ztunnel and Envoy.
+		if name := c.stringField("name"); name == "discovery" || name == "istio-proxy" {
+			settings.add("env", c.memberValue("env"))
+		}
+	}
+}
+
+// recordConfigMapSettings records istiod's ConfigMaps and Helm values for istiod.
+// [manifestReader.readMeshConfig] records the key "mesh".
+func (r *manifestReader) recordConfigMapSettings(name string, data *documentNode) {
+	if data == nil {
+		return
+	}
+	configuresIstiod := isMeshConfigMap(name) && data.memberValue("mesh") != nil
+	configuresInjector := strings.HasPrefix(name, "istio-sidecar-injector")
+	for _, m := range data.objectMembers {
+		switch {
+		case m.name == "mesh":
+		case configuresIstiod || configuresInjector:
+			r.settingsOf(istio.Object{}).add(m.name, m.value)
+		case strings.Contains(m.value.scalarText, MeshConfigField+":"):
+			r.settingsOf(istio.Object{}).add("values", parseEmbedded(m.value))
+		}
+	}
+}
+
+// recordReleaseSettings records the values of a Flux or Argo CD release of istiod.
+func (r *manifestReader) recordReleaseSettings(name string, spec *documentNode) {
+	record := func(chart string, values *documentNode) {
+		isIstiod := strings.Contains(name, "istiod") || (chart != "" && installsIstiod(chart))
+		if values != nil && (isIstiod || values.memberValue(MeshConfigField) != nil) {
+			r.settingsOf(istio.Object{}).add("values", values)
+		}
+	}
+	record(chartNameOf(spec), spec.memberValue("values"))
+	for _, source := range append(slices.Clip(spec.memberValue("sources").elements()), spec.memberValue("source")) {
+		chart := cmp.Or(source.stringField("chart"), source.stringField("path"))
+		helm := source.memberValue("helm")
+		record(chart, helm.memberValue("valuesObject"))
+		record(chart, parseEmbedded(helm.memberValue("values")))
+		record(chart, helm.memberValue("parameters"))
+	}
+}
+
+// recordMeshConfigSettings records n, which is a MeshConfig or Helm values with one.
+func (r *manifestReader) recordMeshConfigSettings(n *documentNode) {
+	field := MeshConfigField
+	if n.memberValue(MeshConfigField) != nil {
+		field = "values"
+	}
+	r.settingsOf(istio.Object{}).add(field, n)
+}
+
+// A settingValues maps the fields of one owner to their values.
+type settingValues map[string]string
+
+func (r *manifestReader) settingsOf(owner istio.Object) settingValues {
+	all := &r.set.resources.settings
+	if *all == nil {
+		*all = map[istio.Object]map[string]string{}
+	}
+	if (*all)[owner] == nil {
+		(*all)[owner] = map[string]string{}
+	}
+	return (*all)[owner]
+}
+
+// addAnnotations adds Istio's annotations in metadata.
+func (s settingValues) addAnnotations(metadata *documentNode) {
+	annotations := metadata.memberValue("annotations")
+	if annotations == nil {
+		return
+	}
+	for _, m := range annotations.objectMembers {
+		if strings.Contains(m.name, "istio.io/") {
+			s.addMember("", m)
+		}
+	}
+}
+
+// add adds each scalar in n, which is the value of field.
+func (s settingValues) add(field string, n *documentNode) {
+	switch {
+	case n == nil || n.kind == kindNull:
+	case n.kind == kindObject:
+		isRoot := field == "" || field == "values" || field == MeshConfigField
+		if len(n.objectMembers) == 0 && !isRoot {
+			s.set(field, "{}") // as in proxyProtocol: {}
+		}
+		for _, m := range n.objectMembers {
+			s.addMember(field, m)
+		}
+	case n.kind == kindList:
+		s.addList(field, n.listItems)
+	default:
+		s.set(field, n.scalarText)
+	}
+}
+
+func (s settingValues) addList(field string, items []*documentNode) {
+	var scalars []string
+	for i, item := range items {
+		if item.kind != kindObject {
+			scalars = append(scalars, string(item.toJSON()))
+			continue
+		}
+		key := cmp.Or(item.stringField("name"), item.memberValue("port").stringField("name"), strconv.Itoa(i))
+		s.add(field+"["+key+"]", item)
+	}
+	if scalars != nil {
+		slices.Sort(scalars)
+		s.set(field, strings.Join(scalars, ","))
+	}
+}
+
+func (s settingValues) addMember(parent string, m yamlMappingEntry) {
+	name, value := m.name, m.value
+	if name == "proxy.istio.io/config" {
+		value = parseEmbedded(value)
+	}
+	if strings.HasPrefix(parent, MeshConfigField) {
+		name = lowerCamelCase(name)
+	}
+	// A MeshConfig means the same wherever it is.
+	if parent == "" || name == MeshConfigField {
+		s.add(name, value)
+	} else {
+		s.add(parent+"."+name, value)
+	}
+}
+
+// set adds value to those of field. A field has several if the input defines it more
+// than once. Their order has no effect.
+func (s settingValues) set(field, value string) {
+	const separator = "\x00"
+	earlier, isRepeated := s[field]
+	if !isRepeated {
+		s[field] = value
+		return
+	}
+	values := map[string]bool{value: true}
+	for one := range strings.SplitSeq(earlier, separator) {
+		values[one] = true
+	}
+	s[field] = strings.Join(slices.Sorted(maps.Keys(values)), separator)
+}
+
+// lowerCamelCase returns the JSON name of a protobuf field, such as failOpen for
+// fail_open. It leaves the name of an environment variable unchanged.
+func lowerCamelCase(name string) string {
+	if name != strings.ToLower(name) {
+		return name
+	}
+	words := strings.Split(name, "_")
+	for i, word := range words {
+		if i > 0 && word != "" {
+			words[i] = strings.ToUpper(word[:1]) + word[1:]
+		}
+	}
+	return strings.Join(words, "")
+}
+
+// parseEmbedded returns the YAML object in the string n, or else n itself.
+func parseEmbedded(n *documentNode) *documentNode {
+	if n == nil || n.kind != kindString {
+		return n
+	}
+	isValid := true
+	p := documentParser{onError: func(int, string) { isValid = false }}
+	inner := p.parseYAML([]byte(n.scalarText))
+	if !isValid || inner == nil || inner.kind != kindObject {
+		return n
+	}
+	return inner
+}

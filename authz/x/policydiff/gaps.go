@@ -1,0 +1,75 @@
+package policydiff
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// [Compare] covers the decisions for requests to the same destination and port. Each
+// other edit is known to be irrelevant, or [FindGaps] names it.
+
+// Gaps describes the edits between two revisions that [Compare] does not cover.
+type Gaps struct {
+	// Incomplete has a sentence for each edit that may change what the policies protect.
+	Incomplete []string
+	// Settings names the other changed settings that are not known to be irrelevant.
+	// No policy in the input is known to depend on them.
+	Settings []string
+}
+
+// GapOptions configures [FindGaps].
+type GapOptions struct {
+	// Target, unless it is the zero value, limits the result to what concerns it.
+	Target istio.Object
+	// FoundChanges is true if [Compare] has reported a change.
+	FoundChanges bool
+}
+
+// FindGaps returns the edits that comparing the destinations does not cover. It
+// disregards the destination in the options of before and after.
+func FindGaps(before, after PolicyRevision, o GapOptions) Gaps {
+	e := &edit{
+		GapOptions: o,
+		before:     before,
+		after:      after,
+		renames:    Renames(before.Manifests, after.Manifests),
+	}
+	gaps := e.classifySettings()
+	if len(after.Manifests.Policies) > 0 {
+		gaps.Incomplete = append(gaps.Incomplete, e.findDetours()...)
+	}
+	slices.Sort(gaps.Incomplete)
+	gaps.Incomplete = slices.Compact(gaps.Incomplete)
+	return gaps
+}
+
+// An edit holds the arguments of [FindGaps].
+type edit struct {
+	GapOptions
+	before, after PolicyRevision
+	renames       map[istio.Object]istio.Object
+	oldWorkloads  map[istio.Object]*istio.Workload // see oldWorkload
+}
+
+// oldName returns the object of the old revision that o is or replaces.
+func (e *edit) oldName(o istio.Object) istio.Object { return cmp.Or(e.renames[o], o) }
+
+// concerns reports whether an edit to any of objects is to be reported.
+func (e *edit) concerns(objects ...istio.Object) bool {
+	return e.Target == istio.Object{} || slices.ContainsFunc(objects, func(o istio.Object) bool {
+		return manifest.ObjectName(o) == manifest.ObjectName(e.Target)
+	})
+}
+
+// optionsFor returns the options of r for a request to a port of destination.
+func (r *PolicyRevision) optionsFor(destination istio.Object, port uint16) proxypath.Options {
+	o := r.Options
+	o.TargetName = manifest.ObjectName(destination)
+	o.Port = port
+	o.SkipNameCheck = true
+	return o
+}

@@ -1,0 +1,188 @@
+package policydiff
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+)
+
+// This file finds the new ways that come from ports, selectors and labels.
+
+// newWaysToPods returns the ports of Services that start to lead to a port of some pods.
+func (e *edit) newWaysToPods() (all []candidate) {
+	before, after := e.before.Manifests, e.after.Manifests
+	aliases := Aliases(before, after)
+	unseen := unseenPods(before)
+	for i := range after.Mesh.Services {
+		s := &after.Mesh.Services[i]
+		old := before.Service(e.oldName(s.Object))
+		isCompared := old == nil && aliases[s.Object] != nil
+		if s.Headless || isCompared {
+			continue
+		}
+		for _, pods := range e.podsOf(s, old, unseen[s.Namespace]) {
+			all = append(all, e.newWaysThrough(s, old, pods)...)
+		}
+		if old != nil && e.concerns(s.Object) {
+			all = append(all, e.renumberedPorts(s, old)...)
+		}
+	}
+	return append(all, e.replacedWaypoints()...)
+}
+
+// A podVersions holds the same pods in the old and the new revision.
+type podVersions struct{ was, is *istio.Workload }
+
+// unseenPods returns, by namespace, the pods that Services select and that set lacks.
+// Each has the name and the selector of its Service.
+func unseenPods(set *manifest.Set) map[string][]*istio.Workload {
+	all := map[string][]*istio.Workload{}
+	for i := range set.Mesh.Services {
+		s := &set.Mesh.Services[i]
+		if len(s.Selector) > 0 && len(set.WorkloadsWithLabels(s.Namespace, s.Selector)) == 0 {
+			all[s.Namespace] = append(all[s.Namespace], &istio.Workload{Namespace: s.Namespace, Name: s.Name, Labels: s.Selector})
+		}
+	}
+	return all
+}
+
+// podsOf returns the pods of the old revision that s may select in the new one. old is
+// the old version of s, or nil.
+func (e *edit) podsOf(s, old *istio.Service, unseen []*istio.Workload) (all []podVersions) {
+	if len(s.Selector) == 0 {
+		return nil
+	}
+	for _, is := range e.after.Manifests.WorkloadsWithLabels(s.Namespace, s.Selector) {
+		if was := e.oldWorkload(is); was != nil {
+			all = append(all, podVersions{was, is})
+		}
+	}
+	// Unseen pods may have any further labels, so a wider selector may match them.
+	isWidened := old != nil && !mesh.Selects(old.Selector, s.Selector)
+	for _, pods := range unseen {
+		isOwn := old != nil && old.Name == pods.Name
+		if isOwn || mesh.Selects(s.Selector, pods.Labels) || (isWidened && !contradicts(s.Selector, pods.Labels)) {
+			all = append(all, podVersions{pods, pods})
+		}
+	}
+	return all
+}
+
+// oldWorkload returns the old version of w, or nil if it has none.
+func (e *edit) oldWorkload(w *istio.Workload) *istio.Workload {
+	if e.oldWorkloads == nil {
+		e.oldWorkloads = map[istio.Object]*istio.Workload{}
+		for i := range e.before.Manifests.Mesh.Workloads {
+			old := &e.before.Manifests.Mesh.Workloads[i]
+			e.oldWorkloads[workloadObject(old)] = old
+		}
+	}
+	return e.oldWorkloads[e.oldName(workloadObject(w))]
+}
+
+// contradicts reports whether selector and labels have different values for a key.
+func contradicts(selector, labels map[string]string) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(selector)), func(key string) bool {
+		value, ok := labels[key]
+		return ok && value != selector[key]
+	})
+}
+
+// podPort returns the number of the port of pods that a port of service leads to, or its
+// name if the number is unknown.
+func podPort(set *manifest.Set, service istio.Object, port uint16, pods *istio.Workload) string {
+	if number := set.PodPort(service, port, pods); number != 0 {
+		return strconv.Itoa(int(number))
+	}
+	return set.TargetPort(service, port)
+}
+
+// newWaysThrough returns the ports of s that start to lead to a port of pods.
+func (e *edit) newWaysThrough(s, old *istio.Service, pods podVersions) (all []candidate) {
+	before := e.before.Manifests
+	for _, port := range s.Ports {
+		target := podPort(e.after.Manifests, s.Object, port.Number, pods.is)
+		ledThere := func(service *istio.Service, number uint16) bool {
+			selects := len(service.Selector) > 0 && mesh.Selects(service.Selector, pods.was.Labels)
+			return selects && !service.Headless && podPort(before, service.Object, number, pods.was) == target
+		}
+		if old != nil && hasPort(old, port.Number) && ledThere(old, port.Number) {
+			continue
+		}
+		c := candidate{way: serviceWay(s, port.Number), description: describePort(s, port.Number)}
+		involved := []istio.Object{s.Object, workloadObject(pods.is)}
+		for _, service := range before.ServicesOf(pods.was) {
+			for _, p := range service.Ports {
+				if ledThere(service, p.Number) {
+					c.old = append(c.old, serviceWay(service, p.Number))
+					involved = append(involved, service.Object)
+				}
+			}
+		}
+		if c.old != nil && e.concerns(involved...) {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// renumberedPorts pairs the ports that s gains with those that it loses. An application
+// often moves to another port together with its Service.
+func (e *edit) renumberedPorts(s, old *istio.Service) (all []candidate) {
+	for _, added := range s.Ports {
+		if hasPort(old, added.Number) {
+			continue
+		}
+		removed := slices.DeleteFunc(slices.Clone(old.Ports), func(p istio.Port) bool { return hasPort(s, p.Number) })
+		target := e.after.Manifests.TargetPort(s.Object, added.Number)
+		hasSameTarget := func(p istio.Port) bool { return e.before.Manifests.TargetPort(old.Object, p.Number) == target }
+		if i := slices.IndexFunc(removed, hasSameTarget); i >= 0 {
+			removed = removed[i : i+1]
+		}
+		for _, p := range removed {
+			all = append(all, candidate{
+				way:         serviceWay(s, added.Number),
+				description: describePort(s, added.Number),
+				old:         []way{serviceWay(old, p.Number)},
+			})
+		}
+	}
+	return all
+}
+
+// replacedWaypoints returns a way to any Service of each Namespace that changes its
+// waypoint and has no Service in the input, so that no comparison shows the effect.
+func (e *edit) replacedWaypoints() (all []candidate) {
+	for _, namespace := range e.after.Manifests.Namespaces() {
+		was, _ := e.before.Manifests.NamespaceWaypoint(namespace)
+		is, _ := e.after.Manifests.NamespaceWaypoint(namespace)
+		isReplaced := was != nil && (is == nil || e.oldName(*is) != *was)
+		hasServices := e.after.Manifests.HasKind("Service", namespace) || e.after.Manifests.IsComplete("Service", namespace)
+		if !isReplaced || hasServices || !e.concerns(*was) {
+			continue
+		}
+		all = append(all, candidate{
+			way:         way{entry: istio.Object{Kind: "Service", Namespace: namespace, Name: "any"}, host: "*"},
+			description: fmt.Sprintf("the Services of Namespace %s stop using %s, and may receive", namespace, manifest.ObjectName(*was)),
+			old:         []way{{entry: *was, host: "*"}},
+		})
+	}
+	return all
+}
+
+func hasPort(s *istio.Service, number uint16) bool {
+	return slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == number })
+}
+
+func serviceWay(s *istio.Service, port uint16) way {
+	return way{entry: s.Object, port: port, host: "*", includesPods: true}
+}
+
+func describePort(s *istio.Service, port uint16) string {
+	return fmt.Sprintf("port %d of %s is a new way to its pods, and may deliver", port, manifest.ObjectName(s.Object))
+}

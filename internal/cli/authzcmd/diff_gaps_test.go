@@ -1,0 +1,306 @@
+package authzcmd
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+const diffFiles = "diff a.yaml b.yaml"
+
+// edited returns the files for diff: before, and before with each old text replaced by
+// the new text that follows it.
+func edited(t *testing.T, before string, oldAndNew ...string) map[string]string {
+	t.Helper()
+	for i := 0; i < len(oldAndNew); i += 2 {
+		if !strings.Contains(before, oldAndNew[i]) {
+			t.Fatalf("the input does not contain %q:\n%s", oldAndNew[i], before)
+		}
+	}
+	return diffSides(before, strings.NewReplacer(oldAndNew...).Replace(before))
+}
+
+// added returns the files for diff: before, and before with more.
+func added(before, more string) map[string]string { return diffSides(before, before+more) }
+
+// applicationYAML returns a Service with the ports 80 and 9090, and its pods.
+func applicationYAML(name string) string {
+	return applicationServiceYAML(name) + objectYAML("apps/v1", "Deployment", name, "", "replicas: 1, selector: {}, "+
+		"template: {metadata: {labels: {app: "+name+", part: shop}, annotations: {team: "+name+"}}, "+
+		"spec: {serviceAccountName: "+name+", containers: [{name: a, image: '"+name+":1'}]}}")
+}
+
+func applicationServiceYAML(name string) string {
+	return objectYAML("v1", "Service", name, "", "selector: {app: "+name+"}, "+
+		"ports: [{name: http, port: 80, targetPort: 8080}, {name: http-"+name+", port: 9090}]")
+}
+
+func shopYAML() string {
+	return shopNamespaceYAML(useWaypointLabels) + gatewayYAML("waypoint", "istio-waypoint", "") +
+		applicationYAML("cart") + applicationYAML("pay")
+}
+
+func serviceRef(name string) string { return "{kind: Service, group: '', name: " + name + "}" }
+
+func gatewayRef(name string) string {
+	return "{kind: Gateway, group: gateway.networking.k8s.io, name: " + name + "}"
+}
+
+func denyYAML(name, target, operation string) string {
+	return policyYAML(name, "targetRefs: ["+target+"], action: DENY, rules: [{to: [{operation: {"+operation+"}}]}]")
+}
+
+func allowYAML(name, target, source string) string {
+	return policyYAML(name, "targetRefs: ["+target+"], rules: [{from: [{source: {"+source+"}}]}]")
+}
+
+func ingressYAML(name string) string {
+	return objectYAML("gateway.networking.k8s.io/v1", "Gateway", name, "",
+		"gatewayClassName: istio, listeners: [{name: web, port: 8000, protocol: HTTP}]")
+}
+
+// prefixRule returns a rule of an HTTPRoute. It replaces the prefix unless to is empty.
+func prefixRule(prefix, to, backend string) string {
+	filters := ""
+	if to != "" {
+		filters = ", filters: [{type: URLRewrite, urlRewrite: {path: {replacePrefixMatch: " + to + "}}}]"
+	}
+	return "{matches: [{path: {value: " + prefix + "}}], backendRefs: [{name: " + backend + ", port: 80}]" + filters + "}, "
+}
+
+func operatorYAML(meshConfig string) string {
+	return "---\n{apiVersion: install.istio.io/v1alpha1, kind: IstioOperator, spec: {meshConfig: {" + meshConfig + "}}}\n"
+}
+
+const (
+	officeOnly  = "remoteIpBlocks: [198.51.100.0/24]"
+	cartParent  = "kind: Service, group: '', name: cart, port: 80"
+	ssoProvider = "extensionProviders: [{name: sso, envoyExtAuthzHttp: {service: sso.auth.svc.cluster.local, port: 4180}}]"
+)
+
+func ssoPolicyYAML(service string) string {
+	return policyYAML("sso", "targetRefs: ["+serviceRef(service)+"], action: CUSTOM, provider: {name: sso}, "+
+		"rules: [{to: [{operation: {paths: ['/me*']}}]}]")
+}
+
+func TestDiffFollowsGateways(t *testing.T) {
+	route := httpRouteYAML("in", "name: edge", prefixRule("/pub", "", "cart"))
+	office := shopYAML() + ingressYAML("edge") + route + allowYAML("office", gatewayRef("edge"), officeOnly)
+	withPublic := office + ingressYAML("public")
+	onEdge := func(operation string) string {
+		return shopYAML() + ingressYAML("edge") + route + denyYAML("deny", gatewayRef("edge"), operation)
+	}
+	hosted := strings.Replace(onEdge("hosts: [admin.example]"), "parentRefs:", "hostnames: [admin.example], parentRefs:", 1)
+	stripped := strings.Replace(onEdge("paths: ['/app/admin*']"), prefixRule("/pub", "", "cart"), prefixRule("/app", "/", "cart"), 1)
+	byIdentity := shopYAML() + ingressYAML("edge") + route + policyYAML("no-edge",
+		cartSelector+", action: DENY, rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/edge-istio]}}]}]")
+	noServices := shopNamespaceYAML(useWaypointLabels) + gatewayYAML("waypoint", "istio-waypoint", "") +
+		allowYAML("web", gatewayRef("waypoint"), "namespaces: [web]")
+	classicGateway := func(name, label string) string {
+		return istioYAML("Gateway", name, "selector: {istio: "+label+"}, "+
+			"servers: [{port: {number: 443, name: https, protocol: HTTPS}, hosts: ['*'], tls: {mode: MUTUAL}}]")
+	}
+	classic := shopYAML() + classicGateway("edge", "ingressgateway") + classicGateway("public", "public") +
+		istioYAML("VirtualService", "in", "hosts: [shop.example], gateways: [edge], http: [{route: [{destination: {host: cart, port: {number: 80}}}]}]") +
+		policyYAML("office", "selector: {matchLabels: {istio: ingressgateway}}, rules: [{from: [{source: {"+officeOnly+"}}]}]")
+	rename := []string{"name: edge, ", "name: front, ", "[{name: edge}]", "[{name: front}]"}
+
+	runCommandCases(t, []commandCase{
+		{"renamed", edited(t, office, rename...), diffFiles, exitDenied, "shop/office stops applying to Gateway/shop/front"},
+		{"renamed with its policy", edited(t, office, "name: edge", "name: front"), diffFiles, exitOK, "(proved)"},
+		{"renamed, with a new identity", edited(t, byIdentity, rename...), diffFiles, exitDenied, "old identity"},
+		{"waypoint renamed", edited(t, noServices, "use-waypoint: waypoint", "use-waypoint: next", "name: waypoint, ", "name: next, "), diffFiles, exitDenied, "DENIED -> ALLOWED"},
+		{"waypoint given up", edited(t, noServices, "use-waypoint: waypoint", "use-waypoint: none"), diffFiles, exitError, "stop using Gateway/shop/waypoint"},
+		{"other controller", edited(t, office, "gatewayClassName: istio,", "gatewayClassName: nginx,"), diffFiles, exitError, "gatewayClassName of Gateway/shop/edge"},
+		{"route moved", edited(t, withPublic, "[{name: edge}]", "[{name: public}]"), diffFiles, exitError, "new way from Gateway/shop/public to Service/shop/cart"},
+		{"route on a second gateway", edited(t, withPublic, "[{name: edge}]", "[{name: edge}, {name: public}]"), diffFiles, exitError, "such as GET /pub"},
+		{"other target", edited(t, withPublic, "[{name: edge}]", "[{name: public}]"), diffFiles + " --for shop/pay", exitOK, "!new way"},
+		{"new application", added(withPublic, applicationYAML("blog")+httpRouteYAML("blog", "name: public", prefixRule("/blog", "/", "blog"))), diffFiles, exitOK, "!new way"},
+		{"listener renumbered", edited(t, onEdge("ports: ['8000']"), "port: 8000", "port: 8001"), diffFiles, exitError, "shop/deny rules[0]"},
+		{"listener renumbered beside paths", edited(t, onEdge("paths: [/pub/a]"), "port: 8000", "port: 8001"), diffFiles, exitOK, "listeners[web].port of Gateway/shop/edge"},
+		{"second host", edited(t, hosted, "hostnames: [admin.example]", "hostnames: [admin.example, new.example]"), diffFiles, exitError, "new.example"},
+		{"rewrite", added(onEdge("paths: ['/admin*']"), httpRouteYAML("v1", "name: edge", prefixRule("/v1", "/", "cart"))), diffFiles, exitError, "/v1/admin"},
+		{"second prefix", added(stripped, httpRouteYAML("v1", "name: edge", prefixRule("/v1", "/", "cart"))), diffFiles, exitError, "/v1/admin"},
+		{"part of a prefix", added(stripped, httpRouteYAML("v1", "name: edge", prefixRule("/app/slow", "/slow", "cart"))), diffFiles, exitOK, "!new way"},
+		{"classic, renamed", edited(t, classic, "name: edge,", "name: front,", "[edge]", "[front]"), diffFiles, exitOK, "!new way"},
+		{"classic, route moved", edited(t, classic, "[edge]", "[public]"), diffFiles, exitError, "VirtualService shop/in is a new way"},
+		{"classic, other pods", edited(t, classic, "selector: {istio: ingressgateway}", "selector: {istio: other}"), diffFiles, exitError, "is a new way"},
+		{"classic, TLS mode", edited(t, classic, "MUTUAL", "SIMPLE"), diffFiles, exitOK, "servers[https].tls.mode of Gateway/shop/edge"},
+	})
+}
+
+func TestDiffFollowsPortsAndSelectors(t *testing.T) {
+	noAdminPort := shopYAML() + denyYAML("deny", serviceRef("cart"), "ports: ['9090']")
+	atPods := shopYAML() + policyYAML("deny", cartSelector+", action: DENY, rules: [{to: [{operation: {ports: ['9090']}}]}]")
+	onlyCart := allowYAML("pay", serviceRef("pay"), "principals: [cluster.local/ns/shop/sa/cart]")
+	withoutPods := shopNamespaceYAML(useWaypointLabels) + gatewayYAML("waypoint", "istio-waypoint", "") +
+		applicationServiceYAML("cart") + applicationServiceYAML("pay") + onlyCart
+	const adminPort, newWay = "http-cart, port: 9090", "of Service/shop/cart is a new way to its pods"
+
+	runCommandCases(t, []commandCase{
+		{"port renumbered", edited(t, noAdminPort, adminPort, "http-cart, port: 9091, targetPort: 9090"), diffFiles, exitError, "port 9091 " + newWay},
+		{"pod's port renumbered too", edited(t, noAdminPort, adminPort, "http-cart, port: 9091"), diffFiles, exitError, "port 9091 " + newWay},
+		{"pod's policy", edited(t, atPods, adminPort, "http-cart, port: 9091"), diffFiles, exitError, "port 9091 " + newWay},
+		{"second port", edited(t, noAdminPort, adminPort, adminPort+"}, {name: http-b, port: 81, targetPort: 9090"), diffFiles, exitError, "port 81 " + newWay},
+		{"targetPort", edited(t, noAdminPort, "targetPort: 8080", "targetPort: 9090"), diffFiles, exitError, "port 80 " + newWay},
+		{"open port renumbered", edited(t, noAdminPort, "port: 80,", "port: 81,"), diffFiles, exitOK, "!new way"},
+		{"new port", edited(t, noAdminPort, adminPort, adminPort+"}, {name: http-metrics, port: 9102"), diffFiles, exitOK, "!new way"},
+		{"selector widened", edited(t, shopYAML()+onlyCart, "selector: {app: cart}", "selector: {part: shop}"), diffFiles, exitError, newWay},
+		{"selector widened over open pods", edited(t, noAdminPort, "selector: {app: cart}", "selector: {part: shop}"), diffFiles, exitOK, "!new way"},
+		{"pods relabeled", edited(t, shopYAML()+onlyCart, "labels: {app: pay", "labels: {app: cart"), diffFiles, exitError, newWay},
+		{"unseen pods, selector widened", edited(t, withoutPods, "selector: {app: cart}", "selector: {part: shop}"), diffFiles, exitError, newWay},
+		{"unseen pods, selector narrowed", edited(t, withoutPods, "selector: {app: cart}", "selector: {app: cart, v: a}"), diffFiles, exitOK, "!new way"},
+	})
+}
+
+func TestDiffFollowsRoutesOfWaypoints(t *testing.T) {
+	noAdmin := shopYAML() + denyYAML("deny", serviceRef("cart"), "paths: ['/admin*']")
+	noAdminPort := shopYAML() + denyYAML("deny", serviceRef("cart"), "ports: ['9090']")
+	noHost := shopYAML() + denyYAML("deny", serviceRef("cart"), "hosts: [admin.example]")
+	guardedPay := shopYAML() + allowYAML("pay", serviceRef("pay"), "namespaces: [web]")
+	route := func(rule string) string { return httpRouteYAML("r", cartParent, rule+prefixRule("/", "", "cart")) }
+	filtered := func(filter string) string {
+		return route("{matches: [{path: {value: /v1}}], backendRefs: [{name: cart, port: 80}], filters: [" + filter + "]}, ")
+	}
+	virtual := func(action string) string {
+		return istioYAML("VirtualService", "r", "hosts: [cart], http: [{match: [{uri: {prefix: /v1/}}], "+action+
+			", route: [{destination: {host: cart}}]}, {route: [{destination: {host: cart}}]}]")
+	}
+	const newWay = "shop/r is a new way to the pods of Service/shop/cart"
+
+	runCommandCases(t, []commandCase{
+		{"prefix stripped", added(noAdmin, route(prefixRule("/v1", "/", "cart"))), diffFiles, exitError, "such as GET /v1/admin"},
+		{"prefix replaced", added(noAdmin, route(prefixRule("/v1", "/v2", "cart"))), diffFiles, exitOK, "(proved)"},
+		{"full path", added(noAdmin, filtered("{urlRewrite: {path: {replaceFullPath: /admin}}}")), diffFiles, exitError, newWay},
+		{"harmless full path", added(noAdmin, filtered("{urlRewrite: {path: {replaceFullPath: /index}}}")), diffFiles, exitOK, "(proved)"},
+		{"host", added(noHost, filtered("{urlRewrite: {hostname: admin.example}}")), diffFiles, exitError, newWay},
+		{"port", added(noAdminPort, route("{matches: [{path: {value: /v1}}], backendRefs: [{name: cart, port: 9090}]}, ")), diffFiles, exitError, newWay},
+		{"redirect", added(noAdmin, filtered("{requestRedirect: {path: {replaceFullPath: /admin}}}")), diffFiles, exitOK, "(proved)"},
+		{"mirror", added(guardedPay, filtered("{requestMirror: {backendRef: {name: pay, port: 80}}}")), diffFiles, exitError, "starts to mirror"},
+		{"mirror to an open Service", added(noAdmin, filtered("{requestMirror: {backendRef: {name: pay, port: 80}}}")), diffFiles, exitOK, "(proved)"},
+		{"mirror to a port", added(noAdminPort, filtered("{requestMirror: {backendRef: {name: cart, port: 9090}}}")), diffFiles, exitError, "starts to mirror"},
+		{"other Service", added(guardedPay, route(prefixRule("/v1", "/", "pay"))), diffFiles, exitDenied, "would deny it"},
+		{"VirtualService", added(noAdmin, virtual("rewrite: {uri: /}")), diffFiles, exitError, "such as GET /v1/admin"},
+		{"VirtualService, regex", added(noAdmin, virtual("rewrite: {uriRegexRewrite: {match: v1/x, rewrite: ad}}")), diffFiles, exitError, newWay},
+		{"VirtualService, mirror", added(guardedPay, virtual("mirror: {host: pay}")), diffFiles, exitError, "starts to mirror"},
+		{"VirtualService, timeout", added(noAdmin, virtual("timeout: 5s")), diffFiles, exitOK, "(proved)"},
+	})
+}
+
+func TestDiffNamesMeshSettings(t *testing.T) {
+	const failOpen, dependsOn = "port: 4180, failOpen: true", "depends on a setting that changed, but was not compared: "
+	const named = "these settings changed, and may have effects that were not compared: "
+	sso := shopYAML() + ssoPolicyYAML("cart")
+	var cases []commandCase
+	for name, install := range map[string]string{
+		"IstioOperator": operatorYAML(ssoProvider),
+		"MeshConfig":    "---\n" + ssoProvider + "\n",
+		"Helm values":   "---\nmeshConfig: {" + ssoProvider + "}\n",
+		"ConfigMap":     "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: istio}, data: {mesh: '" + ssoProvider + "'}}\n",
+		"Flux values":   "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: v}, data: {values.yaml: 'meshConfig: {" + ssoProvider + "}'}}\n",
+		"HelmRelease":   objectYAML("helm.toolkit.fluxcd.io/v2", "HelmRelease", "istiod", "", "values: {meshConfig: {"+ssoProvider+"}}"),
+		"Application":   objectYAML("argoproj.io/v1alpha1", "Application", "mesh", "", "sources: [{chart: istiod, helm: {values: 'meshConfig: {"+ssoProvider+"}'}}]"),
+	} {
+		cases = append(cases,
+			commandCase{name, edited(t, sso+install, "port: 4180", failOpen), diffFiles, exitError, "shop/sso " + dependsOn + "meshConfig.extensionProviders[sso].envoyExtAuthzHttp.failOpen"},
+			commandCase{name + ", unused", edited(t, shopYAML()+install, "port: 4180", failOpen), diffFiles, exitOK, named + "meshConfig.extensionProviders[sso]"})
+	}
+	configured := func(policies, was, is string) map[string]string {
+		return diffSides(shopYAML()+policies+operatorYAML(was), shopYAML()+policies+operatorYAML(is))
+	}
+	from := func(source string) string { return allowYAML("p", serviceRef("cart"), source) }
+	web := from("namespaces: [web]")
+	const hops = "defaultConfig: {gatewayTopology: {numTrustedProxies: 2}}"
+	office := shopYAML() + ingressYAML("edge") + allowYAML("office", gatewayRef("edge"), officeOnly)
+	rootPolicy := policyYAML("istio-system/p", "selector: {matchLabels: {app: unseen}}, action: DENY, rules: [{}]")
+	annotated := func(annotation string) map[string]string {
+		return edited(t, shopYAML()+web, "team: cart", annotation)
+	}
+	runCommandCases(t, append(cases, []commandCase{
+		{"provider deleted", configured(ssoPolicyYAML("cart"), ssoProvider, ""), diffFiles, exitDenied, "ASKED -> DENIED"},
+		{"provider of another target", edited(t, sso+operatorYAML(ssoProvider), "port: 4180", failOpen), diffFiles + " --for shop/pay", exitOK, named},
+		{"provider's default", edited(t, sso+operatorYAML(ssoProvider), "port: 4180", "port: 4180, fail_open: false"), diffFiles, exitOK, "!setting"},
+		{"provider's timeout", edited(t, sso+operatorYAML(ssoProvider), "port: 4180", "port: 4180, timeout: 1s"), diffFiles, exitOK, named},
+		{"moved to a file", diffSides(sso+operatorYAML(ssoProvider), sso+"---\n"+ssoProvider), diffFiles, exitOK, "!setting"},
+		{"trusted hops", configured(from(officeOnly), "", hops), diffFiles, exitError, "numTrustedProxies"},
+		{"trusted hops, unused", configured(web, "", hops), diffFiles, exitOK, named + "meshConfig.defaultConfig.gatewayTopology.numTrustedProxies"},
+		{"trusted hops of a Gateway", edited(t, office, "name: edge, ", "name: edge, annotations: {proxy.istio.io/config: 'gatewayTopology: {numTrustedProxies: 2}'}, "), diffFiles, exitError, "shop/office " + dependsOn},
+		{"new trust domain in a policy", configured(from("principals: [b.example/ns/a/sa/a]"), "trustDomain: a.example", "trustDomain: b.example"), diffFiles, exitError, dependsOn + "meshConfig.trustDomain"},
+		{"alias", configured(from("principals: [cluster.local/ns/a/sa/a]"), "", "trustDomainAliases: [b.example]"), diffFiles, exitDenied, "DENIED -> ALLOWED"},
+		{"alias, unused", configured(web, "", "trustDomainAliases: [b.example]"), diffFiles, exitOK, named + "meshConfig.trustDomainAliases"},
+		{"roots", configured(web, "", "caCertificates: [{pem: secret}]"), diffFiles, exitError, "!secret"},
+		{"normalization", configured(denyYAML("p", serviceRef("cart"), "paths: ['*x']"), "pathNormalization: {normalization: MERGE_SLASHES}", ""), diffFiles, exitError, "pathNormalization"},
+		{"root namespace", configured(rootPolicy, "", "rootNamespace: mesh"), diffFiles, exitError, "meshConfig.rootNamespace"},
+		{"namespace no longer discovered", configured(web, "", "discoverySelectors: [{matchLabels: {a: b}}]"), diffFiles, exitError, "discoverySelectors"},
+		{"namespace still discovered", configured(web, "", "discoverySelectors: [{matchLabels: {kubernetes.io/metadata.name: shop}}]"), diffFiles, exitOK, named},
+		{"other setting", configured(web, "", "outboundTrafficPolicy: {mode: REGISTRY_ONLY}"), diffFiles + " -o json", exitOK, named + "meshConfig.outboundTrafficPolicy.mode"},
+		{"telemetry", configured(web, "", "accessLogFile: /dev/stdout"), diffFiles, exitOK, "!setting"},
+		{"capture annotation", annotated("ambient.istio.io/bypass-inbound-capture: 'true'"), diffFiles + " -o markdown", exitOK, "bypass-inbound-capture of Workload/shop/cart"},
+		{"resource annotation", annotated("sidecar.istio.io/proxyCPU: 1m"), diffFiles, exitOK, "!setting"},
+	}...))
+}
+
+func TestIncompleteDiffClaimsNoProof(t *testing.T) {
+	tokens := shopYAML() + requestAuthnYAML(cartTargetRef) + allowYAML("p", serviceRef("cart"), "namespaces: [web]")
+	overlays := func(keys string) map[string]string {
+		return map[string]string{
+			"a/prod/m.yaml": tokens,
+			"b/prod/m.yaml": strings.Replace(tokens, "[web]", "[web, jobs]", 1),
+			"a/test/m.yaml": strings.Replace(tokens, "[web]", "[test]", 1),
+			"b/test/m.yaml": strings.NewReplacer("[web]", "[test]", "/keys", keys).Replace(tokens),
+		}
+	}
+	for _, format := range []string{"text", "markdown", "json"} {
+		command := diffFiles + " -o " + format
+		runCommandCases(t, []commandCase{
+			{format + ", no change", edited(t, tokens, "/keys", "/other"), command, exitError, "!proved"},
+			{format + ", a change", edited(t, tokens, "/keys", "/other", "[web]", "[jobs]"), command, exitDenied, "!proved"},
+			{format + ", complete", edited(t, tokens, "[web]", "[jobs]"), command, exitDenied, "proved"},
+		})
+	}
+	runCommandCases(t, []commandCase{
+		{"one overlay", overlays("/other"), "diff a b", exitError, "!proved"},
+		{"no overlay", overlays("/keys"), "diff a b", exitDenied, "proved"},
+		{"scope in text", edited(t, tokens, "[web]", "[web, web]"), diffFiles, exitOK, proofScope},
+		{"scope in Markdown", edited(t, tokens, "[web]", "[jobs]"), diffFiles + " -o markdown", exitDenied, proofScope},
+	})
+}
+
+func TestDiffProvesHarmlessEdits(t *testing.T) {
+	var rules, ranges, merged []string
+	for i := range 100 {
+		rules = append(rules, fmt.Sprintf("{from: [{source: {namespaces: [n%d, istio-system]}}], to: [{operation: {paths: [/r%[1]d, '/r%[1]d/*']}}]}", i))
+	}
+	for i := range 3 * 256 {
+		ranges = append(ranges, fmt.Sprintf("10.%d.%d.0/24", i/256, i%256))
+	}
+	for i := range 3 {
+		merged = append(merged, fmt.Sprintf("10.%d.0.0/16", i))
+	}
+	rewrite := func(from, to string) string {
+		return "{match: [{uri: {prefix: " + from + "}}], rewrite: {uri: " + to + "}, route: [{destination: {host: cart}}]}"
+	}
+	gateway := sidecarMesh() + policyYAML("p", cartSelector+", rules: ["+strings.Join(rules, ", ")+"]") +
+		istioYAML("VirtualService", "in", "hosts: [shop.example], gateways: [edge], http: ["+rewrite("/api/", "/")+"]")
+	blocks := func(list []string) string {
+		return shopYAML() + allowYAML("p", serviceRef("cart"), "remoteIpBlocks: ["+strings.Join(list, ", ")+"]")
+	}
+	outside := objectYAML("v1", "Namespace", "legacy", "", "") +
+		objectYAML("v1", "Pod", "legacy/batch", "", "serviceAccountName: batch")
+	strict := shopYAML() + allowYAML("p", serviceRef("cart"), "namespaces: [web]") +
+		objectYAML("security.istio.io/v1", "PeerAuthentication", "default", "", "mtls: {mode: STRICT}")
+
+	runCommandCases(t, []commandCase{
+		{"own route for a rewritten path", edited(t, gateway, "http: [", "http: ["+rewrite("/api/r1/", "/r1/")+", "), diffFiles, exitOK, "(proved)"},
+		{"own route with another rewrite", edited(t, gateway, "http: [", "http: ["+rewrite("/api/r1/", "/s1/")+", "), diffFiles, exitDenied, "/api/r1/"},
+		{"ranges merged", diffSides(blocks(ranges), blocks(merged)), diffFiles, exitOK, "(proved)"},
+		{"ranges merged over a hole", diffSides(blocks(ranges[1:]), blocks(merged)), diffFiles, exitDenied, "10.0.0.0"},
+		{"client outside the mesh added", added(strict, outside), diffFiles, exitOK, "no "},
+		{"client outside the mesh deleted", diffSides(strict+outside, strict), diffFiles, exitOK, "no "},
+	})
+}
+
+func TestDiffSeesDotSegmentWithParameters(t *testing.T) {
+	files := diffSides(shopYAML()+denyYAML("p", serviceRef("cart"), "paths: ['/..;/*']"), shopYAML())
+	runCommandCases(t, []commandCase{{"deleted", files, diffFiles, exitDenied, "DENIED -> ALLOWED  GET /.%2e;/"}})
+}
