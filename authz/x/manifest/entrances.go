@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"cmp"
+	"encoding/json"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,8 +23,12 @@ type Entrance struct {
 	Selector map[string]string
 	Port     uint16 // 0 if the input does not show it
 	Host     string // may start with "*"
+	// IsRejected is true if the listener's allowedRoutes exclude the route's namespace,
+	// or may do so.
+	IsRejected bool
 
 	listener string
+	allowed  mesh.AllowedRoutes
 }
 
 // recordEntrance records the listeners or servers in the spec of a gateway.
@@ -33,11 +38,16 @@ func (r *manifestReader) recordEntrance(gateway istio.Object, spec *documentNode
 		*all = map[istio.Object][]Entrance{}
 	}
 	for _, l := range spec.memberValue("listeners").elements() {
+		var allowed mesh.AllowedRoutes
+		if n := l.valueAtPath("allowedRoutes.namespaces"); n != nil {
+			_ = json.Unmarshal(n.toJSON(), &allowed) // the API server rejects an invalid value
+		}
 		(*all)[gateway] = append((*all)[gateway], Entrance{
 			Gateway:  gateway,
 			Port:     portIn(l, "port"),
 			Host:     cmp.Or(l.stringField("hostname"), "*"),
 			listener: l.stringField("name"),
+			allowed:  allowed,
 		})
 	}
 	for _, server := range spec.memberValue("servers").elements() {
@@ -56,8 +66,7 @@ func (r *manifestReader) recordEntrance(gateway istio.Object, spec *documentNode
 // not modify the result.
 func (s *Set) Routes() []*mesh.Route { return s.routing.all }
 
-// Entrances returns the places at which gateways serve r. It assumes that each
-// gateway accepts routes from the namespace of r.
+// Entrances returns the places at which gateways serve r, or are asked to.
 func (s *Set) Entrances(r *mesh.Route) (all []Entrance) {
 	hosts := r.Hosts
 	if len(hosts) == 0 {
@@ -78,6 +87,9 @@ func (s *Set) Entrances(r *mesh.Route) (all []Entrance) {
 			listeners = []Entrance{{Gateway: gateway, Host: "*"}}
 		}
 		for _, e := range listeners {
+			if r.Kind == "HTTPRoute" && e.Port != 0 {
+				e.IsRejected = !e.allowed.Allows(namespace, r.Namespace, s.resources.namespaceLabels[r.Namespace])
+			}
 			if e.Port == 0 || attachesTo(r, reference, &e) {
 				all = append(all, e.narrowedTo(hosts)...)
 			}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // This file records the settings that configure the mesh besides its policies and
@@ -16,7 +17,8 @@ import (
 // A Setting identifies one value that configures Istio, a gateway or a pod's proxy.
 type Setting struct {
 	// Owner is the Gateway, Service or workload that has the setting. It is the zero
-	// value for Istio's installation, whichever resource holds that.
+	// value for Istio's installation, whichever resource holds that, and for objects
+	// that configure the proxies of others, such as a ProxyConfig.
 	Owner istio.Object
 	// Field is a path such as meshConfig.extensionProviders[sso].envoyExtAuthzHttp.port.
 	// The key of a list item is its name, or else its index.
@@ -51,11 +53,13 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 		r.settingsOf(owner).add("", spec)
 		r.settingsOf(owner).addAnnotations(metadata)
 		r.recordEntrance(owner, spec)
-	case kind == "ProxyConfig" && group == classicGatewayGroup:
+	case mesh.IsMeshGroup(group) && slices.Contains([]string{"ProxyConfig", "GatewayClass", "ReferenceGrant"}, kind):
 		r.settingsOf(istio.Object{}).add(ObjectName(owner), spec)
 	case !isKnown:
 	case kind == "Service":
-		r.settingsOf(owner).add("externalTrafficPolicy", spec.memberValue("externalTrafficPolicy"))
+		for _, field := range []string{"type", "externalTrafficPolicy", "loadBalancerSourceRanges"} {
+			r.settingsOf(owner).add(field, spec.memberValue(field))
+		}
 	case kind == "ConfigMap":
 		r.recordConfigMapSettings(owner.Name, n.memberValue("data"))
 	case kind == "IstioOperator" || kind == "Istio":
@@ -167,7 +171,7 @@ func (s settingValues) add(field string, n *documentNode) {
 	case n.kind == kindList:
 		s.addList(field, n.listItems)
 	default:
-		s.set(field, n.scalarText)
+		s.set(field, cmp.Or(n.scalarText, `""`)) // an empty value is not a missing one
 	}
 }
 

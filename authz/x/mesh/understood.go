@@ -21,15 +21,15 @@ var understood = map[string][]string{
 
 	// A decision assumes that the fields that it does not evaluate suit the policies.
 	// A comparison names those that change.
-	"Gateway":       {"*"},
-	"IstioOperator": {"*"},
-	"ProxyConfig":   {"*"},
-
-	// These cannot affect a decision.
+	"Gateway":        {"*"},
+	"IstioOperator":  {"*"},
+	"ProxyConfig":    {"*"},
 	"GatewayClass":   {"*"},
 	"ReferenceGrant": {"*"},
-	"Telemetry":      {"*"},
-	"WorkloadGroup":  {"*"},
+
+	// These cannot affect a decision.
+	"Telemetry":     {"*"},
+	"WorkloadGroup": {"*"},
 
 	"HTTPRoute": {
 		"hostnames", "parentRefs", "rules.name", "rules.matches", "rules.timeouts", "rules.retry",

@@ -33,14 +33,16 @@ type GapOptions struct {
 // disregards the destination in the options of before and after.
 func FindGaps(before, after PolicyRevision, o GapOptions) Gaps {
 	e := &edit{
-		GapOptions: o,
-		before:     before,
-		after:      after,
-		renames:    Renames(before.Manifests, after.Manifests),
+		GapOptions:   o,
+		before:       before,
+		after:        after,
+		renames:      Renames(before.Manifests, after.Manifests),
+		oldWorkloads: workloadsByName(before.Manifests),
 	}
 	gaps := e.classifySettings()
 	if len(after.Manifests.Policies) > 0 {
 		gaps.Incomplete = append(gaps.Incomplete, e.findDetours()...)
+		gaps.Incomplete = append(gaps.Incomplete, e.relabeledNamespaces()...)
 	}
 	slices.Sort(gaps.Incomplete)
 	gaps.Incomplete = slices.Compact(gaps.Incomplete)
@@ -52,7 +54,7 @@ type edit struct {
 	GapOptions
 	before, after PolicyRevision
 	renames       map[istio.Object]istio.Object
-	oldWorkloads  map[istio.Object]*istio.Workload // see oldWorkload
+	oldWorkloads  map[istio.Object][]*istio.Workload
 }
 
 // oldName returns the object of the old revision that o is or replaces.

@@ -50,6 +50,7 @@ var defaultValues = map[string]string{
 	".failOpen":                        "false",
 	".allowedRoutes.namespaces.from":   "Same",
 	".tls.mode":                        "Terminate",
+	"type":                             "ClusterIP",
 	"externalTrafficPolicy":            "Cluster",
 	"meshConfig.enableAutoMtls":        "true",
 	"meshConfig.rootNamespace":         defaultRootNamespace,
@@ -316,11 +317,30 @@ func (e *edit) leavesOrEntersDiscovery(p *istio.Policy) bool {
 	return was != is || !knowsBefore || !knowsAfter || !wasRead
 }
 
+// relabeledNamespaces describes the Namespaces with policies that start or stop matching
+// the discovery selectors because their labels change.
+func (e *edit) relabeledNamespaces() (found []string) {
+	before, after := e.before.Manifests, e.after.Manifests
+	if len(after.MeshConfig.GetDiscoverySelectors()) == 0 {
+		return nil
+	}
+	for _, p := range e.lastingPolicies() {
+		was, knowsBefore := isDiscovered(before, p.Namespace)
+		is, knowsAfter := isDiscovered(after, p.Namespace)
+		isRelabeled := !maps.Equal(before.NamespaceLabels(p.Namespace), after.NamespaceLabels(p.Namespace))
+		if isRelabeled && knowsBefore && knowsAfter && was != is {
+			found = append(found, fmt.Sprintf("the new labels of Namespace %s change whether it matches discoverySelectors, "+
+				"and so whether istiod reads its policies", p.Namespace))
+		}
+	}
+	return found
+}
+
 // isDiscovered reports whether the discovery selectors of set match namespace, and
 // whether the input shows that.
 func isDiscovered(set *manifest.Set, namespace string) (discovered, known bool) {
 	selectors := set.MeshConfig.GetDiscoverySelectors()
-	if len(selectors) == 0 {
+	if len(selectors) == 0 || namespace == set.RootNamespace() {
 		return true, true
 	}
 	_, known = set.NamespaceWaypoint(namespace)

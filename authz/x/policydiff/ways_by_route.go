@@ -21,6 +21,7 @@ type routedWay struct {
 	targetPort string // of backend; empty if it is unknown
 	atGateway  bool
 	isMirror   bool
+	isRejected bool // see [manifest.Entrance]
 }
 
 // A wayGroup identifies the ways that can stand for each other. All gateways share a group,
@@ -36,7 +37,7 @@ func (w *routedWay) group(name func(istio.Object) istio.Object) wayGroup {
 
 // key is equal for ways that deliver the same requests to the same backend.
 func (w *routedWay) key(name func(istio.Object) istio.Object) string {
-	key := fmt.Sprint(name(w.entry), w.port, w.host, name(w.backend), w.targetPort)
+	key := fmt.Sprint(name(w.entry), w.port, w.host, name(w.backend), w.targetPort, w.isRejected)
 	if w.rule != nil {
 		key += w.rule.Key()
 	}
@@ -63,7 +64,9 @@ func (e *edit) newRoutes() (all []candidate) {
 		}
 		c := candidate{way: w.way, description: w.describe(), direct: e.directWays(&w, group)}
 		for _, old := range group {
-			if old.targetPort == w.targetPort || old.targetPort == "" || w.targetPort == "" {
+			mayShareTarget := old.targetPort == w.targetPort || old.targetPort == "" || w.targetPort == ""
+			wasClosed := old.isRejected && !w.isRejected
+			if mayShareTarget && !wasClosed {
 				c.old = append(c.old, old.way)
 			}
 		}
@@ -130,7 +133,11 @@ func routedWays(set *manifest.Set) (all []routedWay) {
 		for _, entrance := range set.Entrances(r) {
 			table := mesh.NewTable([]*mesh.Route{r}, entrance.Gateway.Namespace+"/"+entrance.Gateway.Name, entrance.Port)
 			for _, entry := range entriesOf(set, &entrance) {
-				start := routedWay{way: way{entry: entry, port: entrance.Port, host: entrance.Host}, atGateway: true}
+				start := routedWay{
+					way:        way{entry: entry, port: entrance.Port, host: entrance.Host},
+					atGateway:  true,
+					isRejected: entrance.IsRejected,
+				}
 				all = append(all, start.follow(set, table)...)
 			}
 		}

@@ -73,16 +73,24 @@ func (e *edit) podsOf(s, old *istio.Service, unseen []*istio.Workload) (all []po
 	return all
 }
 
-// oldWorkload returns the old version of w, or nil if it has none.
+// oldWorkload returns the old version of w, or nil if it has none. Of conflicting
+// definitions, it prefers one with the same labels.
 func (e *edit) oldWorkload(w *istio.Workload) *istio.Workload {
-	if e.oldWorkloads == nil {
-		e.oldWorkloads = map[istio.Object]*istio.Workload{}
-		for i := range e.before.Manifests.Mesh.Workloads {
-			old := &e.before.Manifests.Mesh.Workloads[i]
-			e.oldWorkloads[workloadObject(old)] = old
-		}
+	versions := e.oldWorkloads[e.oldName(workloadObject(w))]
+	if len(versions) == 0 {
+		return nil
 	}
-	return e.oldWorkloads[e.oldName(workloadObject(w))]
+	i := slices.IndexFunc(versions, func(old *istio.Workload) bool { return maps.Equal(old.Labels, w.Labels) })
+	return versions[max(i, 0)]
+}
+
+func workloadsByName(set *manifest.Set) map[istio.Object][]*istio.Workload {
+	all := map[istio.Object][]*istio.Workload{}
+	for i := range set.Mesh.Workloads {
+		w := &set.Mesh.Workloads[i]
+		all[workloadObject(w)] = append(all[workloadObject(w)], w)
+	}
+	return all
 }
 
 // contradicts reports whether selector and labels have different values for a key.

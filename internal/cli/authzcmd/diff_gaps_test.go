@@ -103,6 +103,8 @@ func TestDiffFollowsGateways(t *testing.T) {
 	classic := shopYAML() + classicGateway("edge", "ingressgateway") + classicGateway("public", "public") +
 		istioYAML("VirtualService", "in", "hosts: [shop.example], gateways: [edge], http: [{route: [{destination: {host: cart, port: {number: 80}}}]}]") +
 		policyYAML("office", "selector: {matchLabels: {istio: ingressgateway}}, rules: [{from: [{source: {"+officeOnly+"}}]}]")
+	elsewhere := strings.NewReplacer("name: public, namespace: shop", "name: public, namespace: infra",
+		"[{name: edge}]", "[{name: edge}, {name: public, namespace: infra}]", "web, port: 8000, protocol: HTTP}", "web, port: 8000, protocol: HTTP, allowedRoutes: {}}").Replace(withPublic)
 	rename := []string{"name: edge, ", "name: front, ", "[{name: edge}]", "[{name: front}]"}
 
 	runCommandCases(t, []commandCase{
@@ -114,6 +116,7 @@ func TestDiffFollowsGateways(t *testing.T) {
 		{"other controller", edited(t, office, "gatewayClassName: istio,", "gatewayClassName: nginx,"), diffFiles, exitError, "gatewayClassName of Gateway/shop/edge"},
 		{"route moved", edited(t, withPublic, "[{name: edge}]", "[{name: public}]"), diffFiles, exitError, "new way from Gateway/shop/public to Service/shop/cart"},
 		{"route on a second gateway", edited(t, withPublic, "[{name: edge}]", "[{name: edge}, {name: public}]"), diffFiles, exitError, "such as GET /pub"},
+		{"route accepted", edited(t, elsewhere, "allowedRoutes: {}", "allowedRoutes: {namespaces: {from: All}}"), diffFiles, exitError, "new way from Gateway/infra/public"},
 		{"other target", edited(t, withPublic, "[{name: edge}]", "[{name: public}]"), diffFiles + " --for shop/pay", exitOK, "!new way"},
 		{"new application", added(withPublic, applicationYAML("blog")+httpRouteYAML("blog", "name: public", prefixRule("/blog", "/", "blog"))), diffFiles, exitOK, "!new way"},
 		{"listener renumbered", edited(t, onEdge("ports: ['8000']"), "port: 8000", "port: 8001"), diffFiles, exitError, "shop/deny rules[0]"},
@@ -148,6 +151,7 @@ func TestDiffFollowsPortsAndSelectors(t *testing.T) {
 		{"selector widened", edited(t, shopYAML()+onlyCart, "selector: {app: cart}", "selector: {part: shop}"), diffFiles, exitError, newWay},
 		{"selector widened over open pods", edited(t, noAdminPort, "selector: {app: cart}", "selector: {part: shop}"), diffFiles, exitOK, "!new way"},
 		{"pods relabeled", edited(t, shopYAML()+onlyCart, "labels: {app: pay", "labels: {app: cart"), diffFiles, exitError, newWay},
+		{"conflicting pods", added(shopYAML()+onlyCart+strings.Replace(applicationYAML("cart"), "labels: {app: cart", "labels: {app: pay", 1), applicationYAML("blog")), diffFiles, exitOK, "!new way"},
 		{"unseen pods, selector widened", edited(t, withoutPods, "selector: {app: cart}", "selector: {part: shop}"), diffFiles, exitError, newWay},
 		{"unseen pods, selector narrowed", edited(t, withoutPods, "selector: {app: cart}", "selector: {app: cart, v: a}"), diffFiles, exitOK, "!new way"},
 	})
@@ -233,6 +237,8 @@ func TestDiffNamesMeshSettings(t *testing.T) {
 		{"root namespace", configured(rootPolicy, "", "rootNamespace: mesh"), diffFiles, exitError, "meshConfig.rootNamespace"},
 		{"namespace no longer discovered", configured(web, "", "discoverySelectors: [{matchLabels: {a: b}}]"), diffFiles, exitError, "discoverySelectors"},
 		{"namespace still discovered", configured(web, "", "discoverySelectors: [{matchLabels: {kubernetes.io/metadata.name: shop}}]"), diffFiles, exitOK, named},
+		{"namespace relabeled", edited(t, strings.Replace(shopYAML(), "labels: {", "labels: {logging: a, ", 1)+web+operatorYAML("discoverySelectors: [{matchLabels: {logging: a}}]"), "logging: a, ", ""), diffFiles, exitError, "labels of Namespace shop"},
+		{"empty annotation", annotated("traffic.sidecar.istio.io/includeOutboundIPRanges: ''"), diffFiles, exitOK, "includeOutboundIPRanges"},
 		{"other setting", configured(web, "", "outboundTrafficPolicy: {mode: REGISTRY_ONLY}"), diffFiles + " -o json", exitOK, named + "meshConfig.outboundTrafficPolicy.mode"},
 		{"telemetry", configured(web, "", "accessLogFile: /dev/stdout"), diffFiles, exitOK, "!setting"},
 		{"capture annotation", annotated("ambient.istio.io/bypass-inbound-capture: 'true'"), diffFiles + " -o markdown", exitOK, "bypass-inbound-capture of Workload/shop/cart"},
