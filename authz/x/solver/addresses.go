@@ -42,6 +42,3 @@ func (s *Solver) findAddress(v *variable, pass, fail []*test) *value {
 	}
 	return nil
 }
-
-// stepsPerTest is the cost of applying one test to one value.
-const stepsPerTest = 5

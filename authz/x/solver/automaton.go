@@ -7,6 +7,7 @@ import (
 	"regexp/syntax"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // printable is ASCII without its control characters, in the order that examples
@@ -16,15 +17,23 @@ const printable = "xyzabcdefghijklmnopqrstuvw0123456789/-._XYZABCDEFGHIJKLMNOPQR
 // A byteSet has a bit for each index of printable, and for each byte from 128 up.
 type byteSet [4]uint64
 
-func allBytes() byteSet { return byteSet{1<<64 - 1, 1<<(len(printable)-64) - 1, 1<<64 - 1, 1<<64 - 1} }
+const (
+	wordBits   = 64 // in an element of a byteSet
+	fullWord   = 1<<wordBits - 1
+	byteValues = 256
+)
+
+func allBytes() byteSet {
+	return byteSet{fullWord, 1<<(len(printable)-wordBits) - 1, fullWord, fullWord}
+}
 
 func (a *byteSet) add(c rune) {
 	i := int(c)
-	if c < 128 {
+	if c < utf8.RuneSelf {
 		i = strings.IndexByte(printable, byte(c))
 	}
-	if 0 <= i && i < 256 {
-		a[i/64] |= 1 << (i % 64)
+	if 0 <= i && i < byteValues {
+		a[i/wordBits] |= 1 << (i % wordBits)
 	}
 }
 
@@ -41,7 +50,7 @@ func (a *byteSet) split(b *byteSet) (in, out byteSet) {
 func (a *byteSet) first() int {
 	for i, word := range a {
 		if word != 0 {
-			return 64*i + bits.TrailingZeros64(word)
+			return wordBits*i + bits.TrailingZeros64(word)
 		}
 	}
 	return -1
@@ -161,7 +170,7 @@ func (a *automaton) class(pc uint32) byteSet {
 	case in.Op == syntax.InstRuneAny || in.Op == syntax.InstRuneAnyNotNL:
 		return allBytes()
 	case !known:
-		for c := range rune(256) {
+		for c := range rune(byteValues) {
 			if in.MatchRune(c) {
 				set.add(c)
 			}
@@ -239,14 +248,15 @@ func (s *Solver) shortest(in, out []string) (string, bool) {
 	}
 	queue := []*prefix{{states: slices.Clone(next)}}
 	seen := map[string]bool{}
-	key := make([]byte, 4*len(automata))
+	const idSize = 4 // bytes in the id of a state
+	key := make([]byte, idSize*len(automata))
 	// extend queues p once for each way in which the automata from i on treat bytes.
 	var extend func(p *prefix, i int, bytes byteSet)
 	extend = func(p *prefix, i int, bytes byteSet) {
-		s.steps -= 3
+		s.steps -= stepsPerEdge
 		if i == len(automata) {
 			if !seen[string(key)] {
-				s.steps -= 40 + 5*len(automata)
+				s.steps -= stepsPerState + stepsPerStatePart*len(automata)
 				seen[string(key)] = true
 				queue = append(queue, &prefix{p, bytes.first(), slices.Clone(next)})
 			}
@@ -257,7 +267,7 @@ func (s *Solver) shortest(in, out []string) (string, bool) {
 			isDeadEnd := i < len(in) && e.to.threads == nil && !e.to.accepts
 			if !isDeadEnd && common.first() >= 0 {
 				next[i] = e.to
-				binary.LittleEndian.PutUint32(key[4*i:], e.to.id)
+				binary.LittleEndian.PutUint32(key[idSize*i:], e.to.id)
 				extend(p, i+1, common)
 			}
 		}
@@ -266,7 +276,8 @@ func (s *Solver) shortest(in, out []string) (string, bool) {
 	rejects := func(st *state) bool { return !st.accepts }
 	for ; len(queue) > 0 && s.steps >= 0; queue = queue[1:] {
 		p := queue[0]
-		if !slices.ContainsFunc(p.states[:len(in)], rejects) && !slices.ContainsFunc(p.states[len(in):], accepts) {
+		matchesAllIn := !slices.ContainsFunc(p.states[:len(in)], rejects)
+		if matchesAllIn && !slices.ContainsFunc(p.states[len(in):], accepts) {
 			return p.String(), true
 		}
 		end := len(queue)

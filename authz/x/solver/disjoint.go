@@ -26,8 +26,10 @@ func (s *Solver) prefixes(t *test) []string {
 			start += "\n"
 		}
 		t.prefixes = []string{start, ""}
+		m := accountPattern().FindStringSubmatch(t.expr)
 		// The namespace "ns" also matches the pattern for the namespace "sa".
-		if m := accountPattern().FindStringSubmatch(t.expr); m != nil && m[1] != "sa/" && t.variable.attribute == Identity {
+		namesNamespace := m != nil && m[1] != "sa/"
+		if namesNamespace && t.variable.attribute == Identity {
 			t.prefixes[1] = strings.Join(m[1:], "")
 		}
 	}
@@ -36,34 +38,62 @@ func (s *Solver) prefixes(t *test) []string {
 
 // areDisjoint reports whether it is obvious that no value passes both tests.
 func (s *Solver) areDisjoint(a, b *test) bool {
-	return a.expr != "" && !a.inList && !b.inList && !slices.EqualFunc(s.prefixes(a), s.prefixes(b), func(x, y string) bool {
-		return strings.HasPrefix(x, y) || strings.HasPrefix(y, x)
-	})
+	testsOneString := a.expr != "" && !a.inList && !b.inList
+	if !testsOneString {
+		return false
+	}
+	overlap := func(x, y string) bool { return strings.HasPrefix(x, y) || strings.HasPrefix(y, x) }
+	return !slices.EqualFunc(s.prefixes(a), s.prefixes(b), overlap)
 }
 
-// refute assumes the negation of f if that follows from disjoint tests, and reports
-// whether it is assumed. Unless thorough is true, it intersects no patterns.
-func (s *Solver) refute(f Formula, thorough bool) bool {
-	s.steps -= 3
+// An effort says how [Solver.refute] may find that two tests are disjoint.
+type effort int
+
+const (
+	byPrefixes     effort = iota // only by comparing how their values start
+	byIntersection               // also by intersecting their patterns
+)
+
+// refute assumes the negation of f if that follows from disjoint tests.
+func (s *Solver) refute(f Formula, e effort) {
+	s.steps -= stepsPerRefutation
 	switch n := s.node(f); {
 	case n.assumed != 0:
 	case n.test != nil:
-		for _, other := range n.test.variable.required {
-			if f < 0 || other < 0 {
-				continue
-			}
-			if s.areDisjoint(n.test, s.node(other).test) ||
-				(thorough && s.choose(n.test.variable, []Formula{other, f}) == nil) {
-				s.assume(-f, other)
-				break
+		s.refuteTest(f, e)
+	case f > 0: // One false part refutes a conjunction.
+		for _, part := range n.parts {
+			s.refute(part, e)
+			if s.isAssumed(-part) {
+				s.assume(-f, -part)
+				return
 			}
 		}
-	case f > 0:
-		if i := slices.IndexFunc(n.parts, func(part Formula) bool { return s.refute(part, thorough) }); i >= 0 {
-			s.assume(-f, -n.parts[i])
+	default:
+		for _, part := range n.parts {
+			s.refute(-part, e)
+			if !s.isAssumed(part) {
+				return
+			}
 		}
-	case !slices.ContainsFunc(n.parts, func(part Formula) bool { return !s.refute(-part, thorough) }):
 		s.assume(-f, n.parts...)
 	}
-	return s.isAssumed(-f)
+}
+
+// refuteTest is like [Solver.refute] for a test.
+func (s *Solver) refuteTest(f Formula, e effort) {
+	t := s.node(f).test
+	for _, other := range t.variable.required {
+		if f < 0 || other < 0 {
+			continue
+		}
+		isDisjoint := s.areDisjoint(t, s.node(other).test)
+		if !isDisjoint && e == byIntersection {
+			isDisjoint = s.choose(t.variable, []Formula{other, f}) == nil
+		}
+		if isDisjoint {
+			s.assume(-f, other)
+			return
+		}
+	}
 }

@@ -118,7 +118,8 @@ func (s *Solver) Differences(a, b *Gate) (all []Difference) {
 		}
 	}
 	for i, list := range b.allow {
-		if slices.ContainsFunc(lists, func(own []Formula) bool { return len(without(own, list)) == 0 }) {
+		impliesList := func(own []Formula) bool { return len(without(own, list)) == 0 }
+		if slices.ContainsFunc(lists, impliesList) {
 			continue
 		}
 		// The requests match a rule of each list of a, so any list would do.
@@ -141,7 +142,10 @@ func (s *Solver) Stopped(a, b *Gate, within Formula) iter.Seq[query.Query] {
 	return func(yield func(query.Query) bool) {
 		for _, d := range s.Differences(a, b) {
 			q, ok := s.Solve(append(d.Goals, within)...)
-			if ok && !yield(q) {
+			if !ok {
+				continue
+			}
+			if !yield(q) {
 				return
 			}
 		}

@@ -16,15 +16,12 @@ import (
 // and negates the first unique implication point, as a CDCL SAT solver does. That
 // adds an assumption to an earlier level, so the search ends.
 
-// stepsPerNode lets each search intersect the patterns of every rule a few times.
-const stepsPerNode = 3000
-
 // Solve returns a request that satisfies all goals, or false if it finds none; see
 // [Solver.Err]. It is fastest if the narrowest goal is first.
 func (s *Solver) Solve(goals ...Formula) (query.Query, bool) {
 	grant := stepsPerNode * len(s.nodes)
 	if s.err != nil {
-		grant /= 50 // there will be no proof, so only easy examples are worth finding
+		grant = stepsPerNodeAfterError * len(s.nodes)
 	}
 	s.steps = min(max(s.steps, 0), s.options.Steps) + grant
 	defer s.retract(-1)
@@ -44,7 +41,11 @@ func (s *Solver) Solve(goals ...Formula) (query.Query, bool) {
 			s.fail(ErrLimit)
 			return query.Query{}, false
 		}
-		if conflict != nil && !s.backjump(conflict) {
+		if conflict == nil {
+			continue
+		}
+		isResolved := s.backjump(conflict)
+		if !isResolved {
 			return query.Query{}, false
 		}
 	}
@@ -90,7 +91,7 @@ func (s *Solver) isAssumed(f Formula) bool { return s.node(f).assumed == f }
 // assume records that f follows from the assumptions in reason.
 func (s *Solver) assume(f Formula, reason ...Formula) {
 	if n := s.node(f); n.assumed != f {
-		s.steps -= 10
+		s.steps -= stepsPerAssumption
 		n.assumed = f
 		n.reason = reason
 		n.level = s.highestLevel(reason)
@@ -121,7 +122,7 @@ func (s *Solver) satisfy(f Formula) (conflict []Formula) {
 		return s.satisfy(part)
 	}
 	var choice Formula
-	s.steps -= len(n.parts) / 4
+	s.steps -= len(n.parts) / partsPerStep
 	for _, part := range n.parts {
 		if s.isAssumed(-part) {
 			return s.satisfy(-part)
@@ -140,13 +141,10 @@ func (s *Solver) satisfy(f Formula) (conflict []Formula) {
 		choice = -n.parts[max(i, 0)]
 	}
 	if !s.isCompatible(choice) {
-		i := slices.IndexFunc(n.parts, func(part Formula) bool {
-			return !s.refute(-part, false) && !s.refute(-part, true)
-		})
-		if i < 0 {
+		choice = s.refuteAlternatives(n.parts)
+		if choice == 0 {
 			return append([]Formula{f}, n.parts...)
 		}
-		choice = -n.parts[i]
 	}
 	if !s.isAssumed(choice) {
 		s.decisions = append(s.decisions, len(s.trail))
@@ -154,6 +152,21 @@ func (s *Solver) satisfy(f Formula) (conflict []Formula) {
 		s.node(choice).level = len(s.decisions)
 	}
 	return s.satisfy(choice)
+}
+
+// refuteAlternatives refutes the negation of each of parts in turn. It returns the first
+// negation that it cannot refute, or 0 if there is none.
+func (s *Solver) refuteAlternatives(parts []Formula) Formula {
+	for _, part := range parts {
+		s.refute(-part, byPrefixes)
+		if !s.isAssumed(part) {
+			s.refute(-part, byIntersection)
+		}
+		if !s.isAssumed(part) {
+			return -part
+		}
+	}
+	return 0
 }
 
 // repair changes an attribute so that it satisfies the test f, as well as the
@@ -189,7 +202,7 @@ func (s *Solver) backjump(conflict []Formula) bool {
 	var earlier []Formula // blamed, and of a lower level
 	pending := 0          // blamed, of this level, and not yet replaced by a reason
 	blame := func(all []Formula) {
-		s.steps -= 5 * len(all)
+		s.steps -= stepsPerBlame * len(all)
 		for _, f := range all {
 			if blamed[f] || s.node(f).level == 0 {
 				continue
