@@ -144,11 +144,11 @@ func isSameBackend(was, is *evaluator, before, after *proxypath.ProxySequence) b
 
 // newBypasses is like [describeNewBypass] for all requests of f. It contrasts each
 // path that skips a waypoint with the same path through that waypoint.
-func (c *comparison) newBypasses(f *flow) (all []*contrast, err error) {
-	if !c.bypasses {
+func (pr *prover) newBypasses(f *flow) (all []*contrast, err error) {
+	if !pr.bypasses {
 		return nil, nil
 	}
-	s := c.solver
+	s := pr.solver
 	received := func(one *proxypath.Case) (v solver.View) {
 		for _, rule := range one.Rules {
 			v = rule.ApplyToView(v)
@@ -156,27 +156,27 @@ func (c *comparison) newBypasses(f *flow) (all []*contrast, err error) {
 		return v
 	}
 	old := map[string][]proxypath.Case{}
-	for _, one := range f.cases[0] {
-		if c.was.findsBypasses && c.was.bypassedWaypoint(c.was.plans[0].Destination, one.ProxySequence) != nil {
+	for _, one := range f.cases[oldSide] {
+		if pr.was.findsBypasses && pr.was.bypassedWaypoint(pr.was.plans[0].Destination, one.ProxySequence) != nil {
 			key := fmt.Sprint(received(&one))
 			old[key] = append(old[key], one)
 		}
 	}
-	for _, one := range f.cases[1] {
-		waypoint := c.is.bypassedWaypoint(c.is.plans[0].Destination, one.ProxySequence)
+	for _, one := range f.cases[newSide] {
+		waypoint := pr.is.bypassedWaypoint(pr.is.plans[0].Destination, one.ProxySequence)
 		if waypoint == nil {
 			continue
 		}
 		var delivered []solver.Formula
 		for _, o := range old[fmt.Sprint(received(&one))] {
-			if isSameBackend(c.was, c.is, o.ProxySequence, one.ProxySequence) {
+			if isSameBackend(pr.was, pr.is, o.ProxySequence, one.ProxySequence) {
 				delivered = append(delivered, o.When)
 			}
 		}
-		if slices.Contains(delivered, one.When) || !c.isPossible(one.When, -s.Or(delivered...)) {
+		if slices.Contains(delivered, one.When) || !pr.isPossible(one.When, -s.Or(delivered...)) {
 			continue
 		}
-		skipped, _, err := c.is.model.Gate([]proxypath.Proxy{*waypoint}, 0, received(&one))
+		skipped, _, err := pr.is.model.Gate([]proxypath.Proxy{*waypoint}, 0, received(&one))
 		if err != nil {
 			return nil, err
 		}

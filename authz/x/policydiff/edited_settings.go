@@ -108,9 +108,11 @@ func findEditedSettings(own, other *evaluator) editedSettings {
 // much that decision is more permissive than the other revision's.
 func (e *editedSettings) usedBy(ev *evaluator, q *query.Query, gain int) (used []setting) {
 	for _, s := range e.jwt {
-		applies := s.field == jwtIssuers || (gain > 0 && q.Claims["aud"] == s.value) ||
-			(gain < 0 && q.Claims["aud"] == nil) // the other revision requires no audience
-		if applies && gain != 0 && q.Claims != nil && (s.scope == "" || q.Claims["iss"] == s.scope) {
+		admitsAudience := gain > 0 && q.Claims["aud"] == s.value
+		requiresAudience := gain < 0 && q.Claims["aud"] == nil // the other revision requires none
+		decides := gain != 0 && (s.field == jwtIssuers || admitsAudience || requiresAudience)
+		hasIssuer := q.Claims != nil && (s.scope == "" || q.Claims["iss"] == s.scope)
+		if decides && hasIssuer {
 			used = append(used, s)
 		}
 	}
@@ -135,40 +137,44 @@ func (e *editedSettings) usedBy(ev *evaluator, q *query.Query, gain int) (used [
 
 // nameSettings adds the edited settings that q uses to its change, unless the edits
 // of the policies explain that by themselves.
-func (c *comparison) nameSettings(pair [2]AuthzOutcome, q *query.Query) {
+func (r *recorder) nameSettings(pair [2]AuthzOutcome, q *query.Query) {
 	gain := pair[1].permissiveness() - pair[0].permissiveness()
-	removed, added := c.edited[0].usedBy(c.was, q, -gain), c.edited[1].usedBy(c.is, q, gain)
-	// c.onlyPolicies may lack the provider of a new CUSTOM policy.
+	removed := r.edited[oldSide].usedBy(r.was, q, -gain)
+	added := r.edited[newSide].usedBy(r.is, q, gain)
+	// r.onlyPolicies may lack the provider of a new CUSTOM policy.
 	by := pair[1].DecidingRule
-	isNewProvider := by.Provider != "" && c.was.Manifests.Policy(by.Namespace, by.Name) == nil
+	isNewProvider := by.Provider != "" && r.was.Manifests.Policy(by.Namespace, by.Name) == nil
 	if len(removed)+len(added) == 0 || isNewProvider {
 		return
 	}
-	if c.onlyPolicies == nil {
+	if r.onlyPolicies == nil {
 		var edits []*PolicyEdit
-		for i, e := range c.PolicyEdits {
+		for i, e := range r.report.PolicyEdits {
 			if !e.AttachmentOnly { // a route can cause that
-				edits = append(edits, &c.PolicyEdits[i])
+				edits = append(edits, &r.report.PolicyEdits[i])
 			}
 		}
-		c.onlyPolicies = c.was.cloneWithPoliciesReplaced(edits, c.is.enforcedPolicies)
+		r.onlyPolicies = r.was.cloneWithPoliciesReplaced(edits, r.is.enforcedPolicies)
 	}
-	if isBypass := pair[0].equivalent(pair[1]); !isBypass && c.onlyPolicies.authorizeRequest(q).equivalent(pair[1]) {
-		return
+	if isBypass := pair[0].equivalent(pair[1]); !isBypass {
+		withoutSettings := r.onlyPolicies.authorizeRequest(q)
+		if withoutSettings.equivalent(pair[1]) {
+			return
+		}
 	}
 	for _, v := range added {
-		c.name(EditedValues{"added", v.field, []string{v.printable(c.requests.constants)}}, pair, q)
+		r.name(EditedValues{"added", v.field, []string{v.printable(r.constants)}}, pair, q)
 	}
 	for _, v := range removed {
-		c.name(EditedValues{"removed", v.field, []string{v.printable(c.requests.constants)}}, pair, q)
+		r.name(EditedValues{"removed", v.field, []string{v.printable(r.constants)}}, pair, q)
 	}
 }
 
 // tryEditedSettings looks for a changed request that uses each edited setting of a side.
-func (c *comparison) tryEditedSettings(one *contrast, side int) {
-	s := c.solver
+func (pr *prover) tryEditedSettings(one *contrast, side int) {
+	s := pr.solver
 	var regions []solver.Formula
-	for _, e := range c.edited[side].jwt {
+	for _, e := range pr.edited[side].jwt {
 		token := s.HasToken(solver.View{})
 		if e.scope != "" {
 			token = s.Is(solver.Claim("iss"), e.scope)
@@ -180,14 +186,14 @@ func (c *comparison) tryEditedSettings(one *contrast, side int) {
 	}
 	for _, path := range one.flow.cases[side] {
 		for _, rule := range path.Rules {
-			for _, e := range c.edited[side].routes[rule] {
+			for _, e := range pr.edited[side].routes[rule] {
 				regions = append(regions, s.And(proxypath.HostMatches(s, solver.View{}, e.scope), path.When))
 			}
 		}
 	}
 	for _, region := range slices.Compact(regions) {
 		for looser, changed := range one.changed {
-			c.addExample(looser, nil, region, one.when, changed)
+			pr.addExample(looser, nil, region, one.when, changed)
 		}
 	}
 }

@@ -7,12 +7,33 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/solver"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
-// This file asks the solver for the requests whose decision changes. In its arrays,
-// index 0 is the old revision, and index 1 the new one.
+// A prover asks the solver for the requests whose decision changes.
+type prover struct {
+	*comparison
+	found *recorder
+
+	possible    map[[2]solver.Formula]bool // the results of isPossible
+	differing   []*contrast
+	unconfirmed []query.Query // examples for which the evaluator sees no change
+}
+
+// whyNotProved returns the reason why the search may have missed a change, or "".
+func (pr *prover) whyNotProved() string {
+	switch err := pr.solver.Err(); {
+	case err != nil:
+		return err.Error()
+	case pr.was.Normalization != pr.is.Normalization && !pr.settings.TCP:
+		return "the path normalization changes"
+	case pr.unconfirmed != nil:
+		return "a decision depends on something that the solver does not model, such as a rewritten path or a header from a claim"
+	}
+	return ""
+}
 
 // A flow is a set of requests that have the same paths, except for routes.
 type flow struct {
@@ -45,7 +66,7 @@ func (c *comparison) flows() ([]*flow, error) {
 				o.Port = port
 				o.TCP = o.TCP || c.settings.TCP
 				var sent solver.View
-				if side == 0 && client.former != "" {
+				if side == oldSide && client.former != "" {
 					o.ClientIdentity = client.former
 					sent.Fix(solver.Identity, istioname.Scheme+client.former)
 				}
@@ -86,8 +107,8 @@ func describeCase(c *proxypath.Case) string {
 // contrasts returns the pairs of paths that must agree if no decision in f changes.
 // A request has a path for each condition that the input leaves open. It is compared
 // with the path for the same condition, or with all paths if there is none.
-func (c *comparison) contrasts(f *flow) (all []*contrast) {
-	s := c.solver
+func (pr *prover) contrasts(f *flow) (all []*contrast) {
+	s := pr.solver
 	byKey := map[[2]string]*contrast{}
 	whens := map[*contrast][]solver.Formula{}
 	add := func(a, b proxypath.Case, when ...solver.Formula) {
@@ -101,22 +122,26 @@ func (c *comparison) contrasts(f *flow) (all []*contrast) {
 		}
 		whens[byKey[key]] = append(whens[byKey[key]], s.And(when...))
 	}
-	if slices.EqualFunc(f.cases[0], f.cases[1], func(a, b proxypath.Case) bool {
+	hasSameConditions := slices.EqualFunc(f.cases[oldSide], f.cases[newSide], func(a, b proxypath.Case) bool {
 		return a.When == b.When && a.AppliesWhenText == b.AppliesWhenText
-	}) {
-		for i, a := range f.cases[0] {
-			add(a, f.cases[1][i], a.When)
+	})
+	if hasSameConditions {
+		for i, a := range f.cases[oldSide] {
+			add(a, f.cases[newSide][i], a.When)
 		}
 	} else {
-		before, hadCondition := c.mergeCases(f.cases[0])
-		after, hasCondition := c.mergeCases(f.cases[1])
+		before, hadCondition := pr.mergeCases(f.cases[oldSide])
+		after, hasCondition := pr.mergeCases(f.cases[newSide])
 		for _, a := range before {
 			for _, b := range after {
 				isPair := solver.True
 				if a.AppliesWhenText != b.AppliesWhenText {
 					isPair = -s.And(s.Or(hasCondition[a.AppliesWhenText]...), s.Or(hadCondition[b.AppliesWhenText]...))
 				}
-				if a.Gate.Key() != b.Gate.Key() && c.isPossible(s.And(a.When, b.When), isPair) {
+				if a.Gate.Key() == b.Gate.Key() {
+					continue
+				}
+				if pr.isPossible(s.And(a.When, b.When), isPair) {
 					add(a, b, a.When, b.When, isPair)
 				}
 			}
@@ -151,46 +176,57 @@ func (c *comparison) mergeCases(all []proxypath.Case) ([]proxypath.Case, map[str
 
 // isPossible reports whether a request can satisfy a and b. It caches the result,
 // because many paths share a proxy.
-func (c *comparison) isPossible(a, b solver.Formula) bool {
+func (pr *prover) isPossible(a, b solver.Formula) bool {
 	key := [2]solver.Formula{a, b}
-	if _, known := c.possible[key]; !known {
-		_, c.possible[key] = c.solver.Solve(a, b)
+	if _, known := pr.possible[key]; !known {
+		_, pr.possible[key] = pr.solver.Solve(a, b)
 	}
-	return c.possible[key]
+	return pr.possible[key]
 }
 
 // prove adds an example of each edited rule that changes a decision.
-func (c *comparison) prove() error {
-	flows, err := c.flows()
+func (pr *prover) prove() error {
+	flows, err := pr.flows()
+	if err != nil {
+		return err
+	}
 	for _, f := range flows {
-		bypasses, err := c.newBypasses(f)
+		bypasses, err := pr.newBypasses(f)
 		if err != nil {
 			return err
 		}
-		for _, one := range slices.Concat(c.contrasts(f), bypasses) {
+		for _, one := range slices.Concat(pr.contrasts(f), bypasses) {
 			for side := range 2 {
-				for _, d := range c.solver.Differences(one.cases[side].Gate, one.cases[1-side].Gate) {
-					if c.isPossible(d.Goals[0], d.Goals[1]) && c.addExample(side, d.Goals, one.when) {
+				for _, d := range pr.solver.Differences(one.cases[side].Gate, one.cases[1-side].Gate) {
+					if !pr.isPossible(d.Goals[0], d.Goals[1]) {
+						continue
+					}
+					hasExample := pr.addExample(side, d.Goals, one.when)
+					if hasExample {
 						one.loosened[side] = append(one.loosened[side], d)
 					}
 				}
 			}
-			if one.loosened[0] != nil || one.loosened[1] != nil {
-				c.differing = append(c.differing, one)
+			if one.loosened[oldSide] != nil || one.loosened[newSide] != nil {
+				pr.differing = append(pr.differing, one)
 			}
 		}
 	}
-	return err
+	return nil
 }
 
 // addExample reports whether the solver finds a request. The evaluator must confirm
 // that its decision changes, and which side is the looser one.
-func (c *comparison) addExample(looser int, goals []solver.Formula, more ...solver.Formula) bool {
-	q, ok := c.solver.Solve(slices.Concat(goals, more)...)
-	if ok && !c.try(&q)[looser] {
-		c.unconfirmed = append(c.unconfirmed, q)
+func (pr *prover) addExample(looser int, goals []solver.Formula, more ...solver.Formula) bool {
+	q, ok := pr.solver.Solve(slices.Concat(goals, more)...)
+	if !ok {
+		return false
 	}
-	return ok
+	loosens := pr.found.try(&q)
+	if !loosens.in(looser) {
+		pr.unconfirmed = append(pr.unconfirmed, q)
+	}
+	return true
 }
 
 // Each deleted DENY rule can expose each ALLOW rule. Beyond one example for every
@@ -203,15 +239,15 @@ const (
 
 // listFurtherChanges divides each difference by whether it depends on open
 // conditions or on a provider, and by the ALLOW rule that decides.
-func (c *comparison) listFurtherChanges() {
-	s := c.solver
-	limit := len(c.Changes) + maxFurtherChanges
+func (pr *prover) listFurtherChanges() {
+	s := pr.solver
+	limit := len(pr.found.report.Changes) + maxFurtherChanges
 	searches := 0
-	for _, one := range c.differing {
+	for _, one := range pr.differing {
 		for side, differences := range one.loosened {
 			var kinds []solver.Formula
 			asks := one.cases[side].Gate.Asks()
-			for _, certainty := range c.certainties(one.flow, side) {
+			for _, certainty := range pr.certainties(one.flow, side) {
 				kinds = append(kinds, s.And(certainty, -asks))
 				if asks != solver.False {
 					kinds = append(kinds, s.And(certainty, asks))
@@ -219,17 +255,21 @@ func (c *comparison) listFurtherChanges() {
 			}
 			for _, d := range differences {
 				for _, kind := range kinds {
-					if len(kinds) > 1 && !c.addExample(side, d.Goals, one.when, kind) {
+					hasExample := true // prove found it
+					if len(kinds) > 1 {
+						hasExample = pr.addExample(side, d.Goals, one.when, kind)
+					}
+					if !hasExample || len(d.AllowedBy) < 2 {
 						continue
 					}
 					noEarlierRule := solver.True
-					for i := 0; len(d.AllowedBy) > 1 && i < len(d.AllowedBy); i++ {
+					for i := range d.AllowedBy {
 						searches++
-						if searches > maxFurtherSearches || len(c.Changes) >= limit {
-							c.Capped = true
+						if searches > maxFurtherSearches || len(pr.found.report.Changes) >= limit {
+							pr.found.report.Capped = true
 							break
 						}
-						c.addExample(side, slices.Concat(d.AllowedBy[i:i+1], d.Goals), one.when, kind, noEarlierRule)
+						pr.addExample(side, slices.Concat(d.AllowedBy[i:i+1], d.Goals), one.when, kind, noEarlierRule)
 						noEarlierRule = s.And(-d.AllowedBy[i], noEarlierRule)
 					}
 				}
@@ -242,7 +282,8 @@ func (c *comparison) listFurtherChanges() {
 // them, and whether all paths of the other side deny them.
 func (c *comparison) certainties(f *flow, looser int) []solver.Formula {
 	s := c.solver
-	if !slices.ContainsFunc(slices.Concat(f.cases[:]...), func(one proxypath.Case) bool { return one.AppliesWhenText != "" }) {
+	isConditional := func(one proxypath.Case) bool { return one.AppliesWhenText != "" }
+	if !slices.ContainsFunc(slices.Concat(f.cases[:]...), isConditional) {
 		return []solver.Formula{solver.True}
 	}
 	var denials, passes []solver.Formula
@@ -259,16 +300,17 @@ func (c *comparison) certainties(f *flow, looser int) []solver.Formula {
 
 // proxiesAreEquivalent reports whether only policies were edited, and each proxy
 // still decides every request alike, whatever happens to the request on its way.
-func (c *comparison) proxiesAreEquivalent() bool {
-	before := c.was.listProxiesOnAllPaths()
-	after := c.is.listProxiesOnAllPaths()
-	if c.was.layout() != c.is.layout() || len(before) != len(after) || c.is.seesAccountChanges(c.options) {
+func (pr *prover) proxiesAreEquivalent() bool {
+	before := pr.was.listProxiesOnAllPaths()
+	after := pr.is.listProxiesOnAllPaths()
+	hasSameProxies := pr.was.layout() == pr.is.layout() && len(before) == len(after)
+	if !hasSameProxies || pr.is.seesAccountChanges(pr.options) {
 		return false
 	}
 	seen := map[[2]*proxypath.ProxyRules]bool{}
 	for i, p := range before {
-		was, errBefore := c.was.CompiledRulesForProxy(p)
-		is, errAfter := c.is.CompiledRulesForProxy(after[i])
+		was, errBefore := pr.was.CompiledRulesForProxy(p)
+		is, errAfter := pr.is.CompiledRulesForProxy(after[i])
 		if cmp.Or(errBefore, errAfter) != nil {
 			return false
 		}
@@ -277,13 +319,13 @@ func (c *comparison) proxiesAreEquivalent() bool {
 		}
 		seen[[2]*proxypath.ProxyRules{was, is}] = true
 		v := solver.View{TCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel}
-		a := c.solver.Gate(was.AuthzFilterChain, v)
-		b := c.solver.Gate(is.AuthzFilterChain, v)
-		for _, d := range slices.Concat(c.solver.Differences(a, b), c.solver.Differences(b, a)) {
-			if c.isPossible(d.Goals[0], d.Goals[1]) && c.isPossible(d.Goals[0], c.solver.And(d.Goals[1:]...)) {
+		a := pr.solver.Gate(was.AuthzFilterChain, v)
+		b := pr.solver.Gate(is.AuthzFilterChain, v)
+		for _, d := range slices.Concat(pr.solver.Differences(a, b), pr.solver.Differences(b, a)) {
+			if pr.isPossible(d.Goals[0], d.Goals[1]) && pr.isPossible(d.Goals[0], pr.solver.And(d.Goals[1:]...)) {
 				return false
 			}
 		}
 	}
-	return c.solver.Err() == nil
+	return pr.solver.Err() == nil
 }

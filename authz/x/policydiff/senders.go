@@ -90,10 +90,12 @@ func (c *comparison) namedGateways() (all []string) {
 	for _, r := range c.rules {
 		for _, field := range r.Constraints {
 			for _, value := range slices.Concat(field.Values, field.NotValues) {
-				if field.Attribute.Kind != dnf.Source || (!strings.Contains(value, "gateway") && !strings.Contains(value, "istio")) {
+				suggestsGateway := strings.Contains(value, "gateway") || strings.Contains(value, "istio")
+				if field.Attribute.Kind != dnf.Source || !suggestsGateway {
 					continue
 				}
-				if q, ok := c.solver.Solve(c.formula(solver.View{}, &r, field.With([]string{value}, nil))); ok {
+				matchesValue := c.translator.formula(solver.View{}, &r, field.With([]string{value}, nil))
+				if q, ok := c.solver.Solve(matchesValue); ok {
 					all = append(all, istioname.TrimScheme(q.ClientIdentity))
 				}
 			}
@@ -102,6 +104,9 @@ func (c *comparison) namedGateways() (all []string) {
 	slices.Sort(all)
 	return slices.Compact(all)
 }
+
+// firstExamplePort is the lowest port that may stand for those that the input does not name.
+const firstExamplePort uint16 = 80
 
 // ports returns the ports that clients can dial. If that is any port, it returns
 // those that the input names and one that stands for the rest, or else only 0.
@@ -112,8 +117,11 @@ func (c *comparison) ports() []uint16 {
 	all := slices.Clone(c.options.ExtraPorts)
 	for _, r := range c.rules {
 		for _, field := range r.Constraints {
+			if field.Attribute.Kind != dnf.Port {
+				continue
+			}
 			for _, value := range slices.Concat(field.Values, field.NotValues) {
-				if n, err := strconv.ParseUint(value, 10, 16); err == nil && n > 0 && field.Attribute.Kind == dnf.Port {
+				if n, err := strconv.ParseUint(value, 10, 16); err == nil && n > 0 {
 					all = append(all, uint16(n))
 				}
 			}
@@ -126,7 +134,7 @@ func (c *comparison) ports() []uint16 {
 		all = append(all, plan.ListenerPorts()...)
 	}
 	slices.Sort(all)
-	other := uint16(80)
+	other := firstExamplePort
 	for _, port := range all {
 		if port == other {
 			other++
