@@ -12,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/solver"
+	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
 // Policies name Services, Gateways, ports, hosts and paths, but are meant to protect
@@ -36,6 +37,8 @@ type candidate struct {
 	// description completes a sentence that ends with "requests that the policies deny".
 	description string
 	old         []way
+	// twins holds those of old whose rule has the same match.
+	twins []way
 	// direct holds ways without a route, which show what the policies are meant to deny.
 	// They admit nothing, because they may never have led to the backend.
 	direct []way
@@ -50,8 +53,18 @@ func (e *edit) findDetours() (found []string) {
 	// Both revisions get the new policies, because Compare reports the edits to those.
 	old := e.before
 	old.Manifests = withPoliciesOf(e.before.Manifests, e.after.Manifests)
-	s := solver.New(solver.Options{TrustDomain: e.after.Manifests.TrustDomains()[0], Paths: e.after.PathOptions})
-	search := &detourSearch{solver: s, was: newWayModel(old, s), is: newWayModel(e.after, s)}
+	trustDomain := e.after.Manifests.NewTarget(e.after.Options.TargetOptions).TrustDomains[0]
+	s := solver.New(solver.Options{
+		Default:     query.Query{ClientIdentity: witness.Stranger(trustDomain)},
+		TrustDomain: trustDomain,
+		Paths:       e.after.PathOptions,
+	})
+	search := &detourSearch{
+		solver:   s,
+		was:      newWayModel(old, s),
+		is:       newWayModel(e.after, s),
+		combined: map[verdictsKey]verdicts{},
+	}
 	described := map[string]bool{}
 	for i := range candidates {
 		c := &candidates[i]
@@ -76,8 +89,9 @@ func withPoliciesOf(set, other *manifest.Set) *manifest.Set {
 
 // A detourSearch tests candidates with one solver, so that they share its formulas.
 type detourSearch struct {
-	solver  *solver.Solver
-	was, is *wayModel
+	solver   *solver.Solver
+	was, is  *wayModel
+	combined map[verdictsKey]verdicts
 }
 
 // find reports whether c is or may be a detour. If so, evidence ends the sentence
@@ -88,27 +102,28 @@ func (d *detourSearch) find(c *candidate) (evidence string, found bool) {
 	if err != nil {
 		return "", false // the comparison of the entry reports the error
 	}
-	var oldAdmits, oldDenies [len(admitted)][]solver.Formula
-	for i, old := range slices.Concat(c.old, c.direct) {
-		sent := c.translateView(&old)
-		levels, err := d.was.admission(&old, sent)
-		if err != nil {
-			continue
+	takes := c.takes(s, solver.View{})
+	// Most new ways repeat an old one on another host or port. Settling those first keeps
+	// the cost of a long route table linear.
+	if c.twins != nil {
+		twins := d.combine(&c.way, c.twins)
+		var gains []solver.Formula
+		for level := range admitted {
+			gains = append(gains, s.And(admitted[level], -twins.admits[level]))
 		}
-		takes := old.takes(s, sent)
-		for level, admits := range levels {
-			oldDenies[level] = append(oldDenies[level], s.And(takes, -admits))
-			if i < len(c.old) {
-				oldAdmits[level] = append(oldAdmits[level], s.And(takes, admits))
-			}
+		_, admitsMore := s.Solve(takes, s.Or(gains...))
+		if !admitsMore && s.Err() == nil {
+			return "", false
 		}
 	}
+	old := d.combineOld(c)
+	direct := d.combine(&c.way, c.direct)
 	for level := range admitted {
-		denied := s.Or(oldDenies[level]...)
+		denied := s.Or(old.denies[level], direct.denies[level])
 		if denied == solver.False || denied == -admitted[level] {
 			continue
 		}
-		q, ok := s.Solve(c.takes(s, solver.View{}), denied, admitted[level], -s.Or(oldAdmits[level]...))
+		q, ok := s.Solve(takes, denied, admitted[level], -old.admits[level])
 		if ok {
 			return d.confirm(c, q), true
 		}
@@ -117,6 +132,54 @@ func (d *detourSearch) find(c *candidate) (evidence string, found bool) {
 		}
 	}
 	return "", false
+}
+
+// A verdicts holds the conditions that one of some ways admits a request, and that one
+// does not.
+type verdicts struct{ admits, denies admission }
+
+// combine returns the verdicts of old ways on the requests that w delivers.
+func (d *detourSearch) combine(w *way, old []way) (v verdicts) {
+	s := d.solver
+	var admits, denies [len(admission{})][]solver.Formula
+	for i := range old {
+		sent := w.translateView(&old[i])
+		levels, err := d.was.admission(&old[i], sent)
+		if err != nil {
+			continue // the comparison of the entry reports the error
+		}
+		takes := old[i].takes(s, sent)
+		for level, f := range levels {
+			admits[level] = append(admits[level], s.And(takes, f))
+			denies[level] = append(denies[level], s.And(takes, -f))
+		}
+	}
+	for level := range admits {
+		v.admits[level] = s.Or(admits[level]...)
+		v.denies[level] = s.Or(denies[level]...)
+	}
+	return v
+}
+
+// combineOld is like combine for c.old. Candidates that differ only in their matches
+// share the result.
+func (d *detourSearch) combineOld(c *candidate) verdicts {
+	if len(c.old) == 0 {
+		return d.combine(&c.way, nil)
+	}
+	key := verdictsKey{&c.old[0], c.host, c.rewrittenHost(), c.rule.PathRewrite()}
+	v, known := d.combined[key]
+	if !known {
+		v = d.combine(&c.way, c.old)
+		d.combined[key] = v
+	}
+	return v
+}
+
+type verdictsKey struct {
+	old                 *way // the first of a list
+	host, rewrittenHost string
+	rewrite             mesh.PathRewrite
 }
 
 // confirm describes the example q, if the evaluator agrees that c admits it and that an
@@ -226,9 +289,12 @@ func isPodProxy(p proxypath.Proxy) bool {
 	return p.Enforcer == istio.BySidecar || p.Enforcer == istio.ByZtunnel
 }
 
-// admission returns three conditions, from the weakest to the strongest: that w admits a
-// request in some case, that it does in all cases, and that it asks no provider either.
-func (m *wayModel) admission(w *way, sent solver.View) (levels [3]solver.Formula, err error) {
+// An admission holds three conditions, from the weakest to the strongest: that a way admits
+// a request in some case, that it does in all cases, and that it asks no provider either.
+type admission [3]solver.Formula
+
+// admission returns the conditions for the requests on w that are sent as in sent.
+func (m *wayModel) admission(w *way, sent solver.View) (levels admission, err error) {
 	cases, port, err := m.proxies(w)
 	if err != nil {
 		return levels, err
@@ -247,7 +313,7 @@ func (m *wayModel) admission(w *way, sent solver.View) (levels [3]solver.Formula
 	}
 	s := m.solver
 	always := s.And(passes...)
-	return [3]solver.Formula{s.Or(passes...), always, s.And(always, -s.Or(asks...))}, nil
+	return admission{s.Or(passes...), always, s.And(always, -s.Or(asks...))}, nil
 }
 
 // denial returns what keeps w from allowing q in some case, or "" if nothing does.

@@ -53,6 +53,7 @@ func (e *edit) newRoutes() (all []candidate) {
 		known[w.key(sameName)] = true
 		groups[w.group(sameName)] = append(groups[w.group(sameName)], w)
 	}
+	alternativesByKey := map[alternativesKey]*alternatives{}
 	for _, w := range routedWays(e.after.Manifests) {
 		if known[w.key(e.oldName)] || !e.concerns(w.entry, w.backend) {
 			continue
@@ -62,19 +63,56 @@ func (e *edit) newRoutes() (all []candidate) {
 		if w.rule == nil && !losesRoute {
 			continue // newWaysToPods covers a new port
 		}
-		c := candidate{way: w.way, description: w.describe(), direct: e.directWays(&w, group)}
-		for _, old := range group {
-			mayShareTarget := old.targetPort == w.targetPort || old.targetPort == "" || w.targetPort == ""
-			wasClosed := old.isRejected && !w.isRejected
-			if mayShareTarget && !wasClosed {
-				c.old = append(c.old, old.way)
-			}
+		key := alternativesKey{w.group(e.oldName), w.targetPort, w.isRejected}
+		if alternativesByKey[key] == nil {
+			alternativesByKey[key] = w.alternativesIn(group)
+		}
+		old := alternativesByKey[key]
+		c := candidate{
+			way:         w.way,
+			description: w.describe(),
+			old:         old.all,
+			twins:       old.byMatch[w.matchKey()],
+			direct:      e.directWays(&w, group),
 		}
 		if len(c.old)+len(c.direct) > 0 {
 			all = append(all, c)
 		}
 	}
 	return all
+}
+
+// An alternatives holds the old ways that lead where a new one does.
+type alternatives struct {
+	all     []way
+	byMatch map[string][]way
+}
+
+// An alternativesKey holds all that [routedWay.alternativesIn] depends on.
+type alternativesKey struct {
+	group      wayGroup
+	targetPort string
+	isRejected bool
+}
+
+func (w *routedWay) alternativesIn(group []routedWay) *alternatives {
+	found := &alternatives{byMatch: map[string][]way{}}
+	for _, old := range group {
+		mayShareTarget := old.targetPort == w.targetPort || old.targetPort == "" || w.targetPort == ""
+		wasClosed := old.isRejected && !w.isRejected
+		if mayShareTarget && !wasClosed {
+			found.all = append(found.all, old.way)
+			found.byMatch[old.matchKey()] = append(found.byMatch[old.matchKey()], old.way)
+		}
+	}
+	return found
+}
+
+func (w *way) matchKey() string {
+	if w.rule == nil {
+		return ""
+	}
+	return w.rule.Describe()
 }
 
 // directWays returns the ways in which a client would send what w delivers, if w delivers
@@ -90,10 +128,11 @@ func (e *edit) directWays(w *routedWay, group []routedWay) (all []way) {
 	if backend == entry {
 		direct.port = cmp.Or(portLeadingTo(before, entry, w.targetPort), w.port)
 	}
-	rewrites := w.rule.PathRewrite() != mesh.PathRewrite{} || w.rewrittenHost() != ""
+	rewrite := w.rule.PathRewrite()
+	rewrites := rewrite != mesh.PathRewrite{} || w.rewrittenHost() != ""
 	isEstablished := slices.ContainsFunc(group, func(o routedWay) bool {
 		isSameEntry := o.entry == entry && o.port == w.port && o.targetPort == w.targetPort
-		return isSameEntry && o.rule.PathRewrite() == w.rule.PathRewrite() && o.rewrittenHost() == w.rewrittenHost()
+		return isSameEntry && o.rule.PathRewrite() == rewrite && o.rewrittenHost() == w.rewrittenHost()
 	})
 	if len(group) > 0 && !isEstablished && (rewrites || direct.port != w.port) {
 		all = append(all, direct)
