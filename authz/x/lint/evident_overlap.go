@@ -71,7 +71,9 @@ func (c *prover) looksCovered(narrow, wide valueList) bool {
 		return c.textLooksCovered(narrow, wide)
 	}
 	return narrow.isLiteral() && allMatch(narrow.values, func(v string) bool {
-		return slices.ContainsFunc(wide.values, func(w string) bool { return c.valuesCover(wide.only(w), narrow.only(v)) })
+		return slices.ContainsFunc(wide.values, func(w string) bool {
+			return c.valuesCover(wide.only(w), narrow.only(v))
+		})
 	})
 }
 

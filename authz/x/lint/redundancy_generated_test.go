@@ -396,7 +396,8 @@ func TestFindingsAboutOverlap(t *testing.T) {
 		"last ALLOW rule": {onCart, "ALLOW", []string{to("paths: [/a], notPaths: [/a]")}, "error matches-nothing", "keep the policy"},
 	} {
 		var got []string
-		for _, f := range lint.Check(readGenerated(t, []generatedPolicy{{c.target, c.action, c.rules}}), lint.Options{}) {
+		set := readGenerated(t, []generatedPolicy{{c.target, c.action, c.rules}})
+		for _, f := range lint.Check(set, lint.Options{}) {
 			if !slices.Contains(overlapRules, f.RuleID) {
 				continue
 			}
