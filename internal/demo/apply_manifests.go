@@ -90,7 +90,11 @@ func (d *runningDemo) warnAboutPlugins() {
 	}
 	for _, part := range report.Unapplied {
 		if part.StaleExtension {
-			warnings = append(warnings, "an invalid extension keeps its previous version: "+part.Reason)
+			text := "an invalid extension keeps its previous version: " + part.Reason
+			if part.HoldNotice != "" {
+				text += "; " + part.HoldNotice
+			}
+			warnings = append(warnings, text)
 		}
 	}
 	slices.Sort(warnings)
@@ -105,7 +109,7 @@ func (d *runningDemo) warnAboutPlugins() {
 
 // rejectsOnlyExtensionEdits reports whether the waypoint's NACK for the resources
 // in snap, of type typeURL, is only about extensions that keep their previous
-// version. The rest of such an update is active.
+// version. The demo warns about those instead of undoing the update.
 func (d *runningDemo) rejectsOnlyExtensionEdits(typeURL string, snap xdsclient.TypeSnapshot) bool {
 	if slices.ContainsFunc(snap.Entries, func(e xdsclient.Entry) bool { return e.Failure != nil }) {
 		return false

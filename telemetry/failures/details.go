@@ -80,6 +80,9 @@ type Failure struct {
 	// endpoint, a filter or the network. It has been sanitized with [Clean],
 	// and the request's header and query values have been removed.
 	Said string `json:"said,omitempty"`
+	// Held is not empty if the request used the last valid configuration of its
+	// Service instead of the newest. It is a clause that says why.
+	Held string `json:"held,omitempty"`
 	// Has lists the values that exist instead of the requested one, such as the
 	// service's ports or the paths of the route rules. Each has been sanitized
 	// with [Clean].

@@ -147,26 +147,6 @@ func (s *Server) buildEndpointsDump(names nameFilter) proto.Message {
 	return d
 }
 
-func (s *Server) buildListenersDump(names nameFilter) proto.Message {
-	snap := s.dataSources.XDSClient().Snapshot(xdsclient.TypeListener)
-	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
-	for _, e := range filterXDSEntries(snap, names) {
-		l := &adminv3.ListenersConfigDump_DynamicListener{
-			Name:       e.Name,
-			ErrorState: failureState(e.Failure),
-		}
-		if e.Accepted != nil {
-			l.ActiveState = &adminv3.ListenersConfigDump_DynamicListenerState{
-				VersionInfo: e.Accepted.Version,
-				Listener:    redactResource(e.Accepted.Any()),
-				LastUpdated: timestampOrNil(e.LastUpdated),
-			}
-		}
-		d.DynamicListeners = append(d.DynamicListeners, l)
-	}
-	return d
-}
-
 func (s *Server) buildSecretsDump(names nameFilter) proto.Message {
 	d := &adminv3.SecretsConfigDump{}
 	for _, sec := range s.dataSources.CertificateStore().Secrets() {

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -287,4 +288,33 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 	e.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?name_regex=(")
 	// Requires include_eds.
 	e.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=dynamic_endpoint_configs")
+}
+
+// Tools that compare the loaded rules with the policies must be able to tell that
+// a chain's newest version is not in use.
+func TestConfigDumpMarksInactiveChains(t *testing.T) {
+	const inactive = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
+	e := newTestEnv(t)
+	e.unsupportedConfigReport.Store(&config.Report{Inactive: []config.InactiveChain{
+		{Listener: "main_internal", Chain: inactive, Reason: "it is waiting for a plugin"},
+	}})
+	sections := parseConfigDump(t, e.getAdminBody("/config_dump"))
+	var marked []string
+	for _, l := range decodeDumpSection(t, sections, &adminv3.ListenersConfigDump{}).GetDynamicListeners() {
+		if got, want := l.GetWarmingState() != nil, l.GetName() == "main_internal"; got != want {
+			t.Errorf("listener %s is warming: %v, want %v", l.GetName(), got, want)
+		}
+		active := &listenerv3.Listener{}
+		if l.GetActiveState().GetListener().UnmarshalTo(active) != nil {
+			continue // it was rejected
+		}
+		for _, chain := range active.GetFilterChains() {
+			if mark := chain.GetMetadata().GetFilterMetadata()[inactiveChainNamespace]; mark != nil {
+				marked = append(marked, chain.GetName()+": "+mark.GetFields()["reason"].GetStringValue())
+			}
+		}
+	}
+	if want := []string{inactive + ": it is waiting for a plugin"}; !slices.Equal(marked, want) {
+		t.Errorf("marked chains = %q, want %q", marked, want)
+	}
 }

@@ -128,7 +128,7 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 			}
 			if out.HTTP != nil {
 				for _, h := range out.HTTP.Filters {
-					if _, ok := h.HTTPFilter.(*fakeHTTPFilter).config.(*rbacv3.RBAC); ok {
+					if _, ok := h.HTTPFilter.(fakePolicy); ok {
 						gotHTTP++
 					}
 				}

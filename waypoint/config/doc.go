@@ -37,7 +37,8 @@
 //     push is proportional to the change. previous.go finds the previous parts
 //     of a listener.
 //   - failure_scope.go and optional_settings.go limit the effect of a mistake.
-//     The lastgood files keep previous versions.
+//     The held files decide which requests use an earlier version of their
+//     chain, and the lastgood files do so for clusters and plugins.
 //   - fields.go counts the fields that are set, and report.go builds the
 //     [Report], with notes.go.
 //
@@ -54,7 +55,7 @@
 //     affect security makes its chain or cluster fail closed.
 //   - Unsupported configuration affects only the part that contains it, and
 //     never allows a request that would otherwise be denied. See
-//     lastgood_routes.go.
+//     held_chain.go.
 //   - A reference to a missing resource is not an error; it yields the same
 //     response as in Envoy. A cycle is an error for the parts on the cycle.
 //   - For any input, Compile does not panic and never produces a chain that

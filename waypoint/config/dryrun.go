@@ -17,7 +17,9 @@ func (c *chainCompiler) addDryRunProbe() {
 	case chain.HTTP != nil:
 		filters := make([]filter.HTTPFilter, len(chain.HTTP.Filters))
 		for i, f := range chain.HTTP.Filters {
-			filters[i] = f.HTTPFilter
+			if !c.isSuperseded(f.HTTPFilter) {
+				filters[i] = f.HTTPFilter
+			}
 		}
 		if p, i := prober.HTTPProbe(chain.Name, filters); p != nil {
 			chain.HTTP.Filters = slices.Insert(chain.HTTP.Filters, i, compiled.NewFilter(p))
@@ -27,4 +29,12 @@ func (c *chainCompiler) addDryRunProbe() {
 			chain.NetworkFilters = slices.Insert(chain.NetworkFilters, i, p)
 		}
 	}
+}
+
+// isSuperseded reports whether f is an old policy of a held chain. Dry runs are
+// measured against the newest policies.
+func (c *chainCompiler) isSuperseded(f filter.HTTPFilter) bool {
+	return slices.ContainsFunc(c.heldFilters, func(v *filterVersion) bool {
+		return v.isSuperseded && v.filter == f
+	})
 }

@@ -50,6 +50,9 @@ func fakeOptions() Options {
 		if r, ok := m.(*rbacv3.RBAC); ok && len(r.GetRules().GetPolicies()) == 0 && r.GetRules() != nil {
 			return nil, fmt.Errorf("double: rules without policies")
 		}
+		if _, ok := m.(*rbacv3.RBAC); ok {
+			return fakePolicy{&fakeHTTPFilter{name, m}}, nil
+		}
 		return &fakeHTTPFilter{name, m}, nil
 	}
 	n := func(name string, m proto.Message) (filter.NetworkFilter, error) {
@@ -150,3 +153,10 @@ func addYAMLResources(res *Resources, text string) error {
 	}
 	return nil
 }
+
+// A fakePolicy is an HTTP RBAC filter that allows every request.
+type fakePolicy struct{ *fakeHTTPFilter }
+
+func (fakePolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) { return nil, true }
+func (fakePolicy) WritesRequestMetadata() bool                              { return false }
+func (f fakePolicy) DenyOnly() filter.HTTPFilter                            { return f }

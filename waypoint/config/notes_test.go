@@ -63,10 +63,12 @@ func TestUnusableTLSParametersFailClosed(t *testing.T) {
 	const endpoint = `load_assignment: {cluster_name: c, endpoints: [{lb_endpoints: [
 		{endpoint: {address: {socket_address: {address: 10.0.0.1, port_value: 80}}}}]}]},`
 	for params, unusable := range map[string]bool{
-		`cipher_suites: [HIGH]`:                    true,
-		`cipher_suites: ["AES128-SHA:AES256-SHA"]`: true,
-		`cipher_suites: [HIGH, AES128-SHA]`:        false,
-		`ecdh_curves: [P-224]`:                     true,
+		`cipher_suites: [HIGH]`:                         true,
+		`cipher_suites: ["AES128-SHA:AES256-SHA"]`:      false,
+		`cipher_suites: [TLS_RSA_WITH_AES_128_CBC_SHA]`: false,
+		`cipher_suites: ["HIGH:!3DES"]`:                 true,
+		`cipher_suites: [HIGH, AES128-SHA]`:             false,
+		`ecdh_curves: [P-224]`:                          true,
 
 		`tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_2`: true,
 		`tls_minimum_protocol_version: TLSv1_3, cipher_suites: [HIGH]`:                 false,
@@ -94,13 +96,13 @@ func TestUnusableTLSParametersFailClosed(t *testing.T) {
 // The expected values are those of Envoy 1.40 with --mode validate.
 func TestOnlyCiphersThatEnvoyRejectsAreInvalid(t *testing.T) {
 	for entry, want := range map[string]bool{
-		"AES128-SHA:AES256-SHA":        false,
+		"AES128-SHA:!AES256-SHA":       false,
 		"!3DES":                        false,
 		"-AES256-SHA":                  false,
 		"ECDHE+AESGCM":                 false,
 		"@STRENGTH":                    false,
 		"HIGH":                         false,
-		"TLS_RSA_WITH_AES_128_CBC_SHA": false,
+		"TLS_PSK_WITH_AES_128_CBC_SHA": false,
 		"AES128-SHA,AES256-SHA":        true,
 		"AES128-SHA AES256-SHA":        true,
 		"MD5":                          true,

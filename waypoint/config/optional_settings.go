@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -76,11 +77,30 @@ func (c *xdsFieldCounter) dropInvalidSettings(m protoreflect.Message, prefix str
 			list.Truncate(kept)
 		default:
 			if !keep(path, v) {
-				m.Clear(fd)
+				resetSetting(m, fd)
 			}
 		}
 	})
 	return notes
+}
+
+// istioTimeouts holds the timeouts that istiod sends by default, where Envoy's
+// default for an absent field differs. Zero means no timeout.
+var istioTimeouts = map[protoreflect.FullName]time.Duration{
+	"envoy.config.route.v3.RouteAction.timeout":       0,
+	"envoy.config.cluster.v3.Cluster.connect_timeout": 10 * time.Second,
+	typeHCM + ".stream_idle_timeout":                  0,
+}
+
+// resetSetting gives the field fd of m the value that it has in Istio if nobody
+// sets it.
+func resetSetting(m protoreflect.Message, fd protoreflect.FieldDescriptor) {
+	timeout, ok := istioTimeouts[fd.FullName()]
+	if !ok {
+		m.Clear(fd)
+		return
+	}
+	m.Set(fd, protoreflect.ValueOfMessage(durationpb.New(timeout).ProtoReflect()))
 }
 
 func isNegativeDuration(v protoreflect.Value) bool {

@@ -131,17 +131,19 @@ func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 	if chain == e.recheck.checkedChain {
 		return e.recheck.result
 	}
+	current := e.versionOf(chain.HTTP, e.recheck.snapshots.First())
 	fixed := recheck.FixedAttributes{
 		DownstreamConn:       e.x.Conn,
 		Remote:               e.fwd.rec.DownstreamRemote,
 		DirectRemote:         e.fwd.rec.DownstreamDirectRemote,
 		UntrustedClientAddr:  e.x.UntrustedClientAddr,
 		IgnorePathParameters: e.x.IgnorePathParameters,
+		HoldNotice:           current.HoldNotice,
 	}
 	e.recheck.checkedChain = chain
-	e.recheck.result = recheck.CheckRequest(e.hcm.RecheckPlan, chain.HTTP.RecheckPlan, &e.recheck.snapshots, fixed)
+	e.recheck.result = recheck.CheckRequest(e.hcm.RecheckPlan, current.RecheckPlan, &e.recheck.snapshots, fixed)
 	stages := 0
-	for _, f := range chain.HTTP.Filters {
+	for _, f := range current.Filters {
 		if probe, ok := f.HTTPFilter.(filter.DryRunProbe); ok {
 			recheck.Measure(probe, stages, &e.recheck.snapshots, fixed)
 		} else if f.IsRecheckStage {

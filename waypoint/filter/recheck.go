@@ -19,6 +19,15 @@ type Reevaluator interface {
 	WritesRequestMetadata() bool
 }
 
+// A Policy is an HTTP filter that can be added to a chain without any effect on
+// the requests that it allows.
+type Policy interface {
+	Reevaluator
+	// DenyOnly returns a filter that denies the same requests, and reports them
+	// in the same way. It leaves no trace of the others, not even in a counter.
+	DenyOnly() HTTPFilter
+}
+
 // NonAuthzHTTPFilter marks the wrapped HTTP filter as one that only limits or
 // observes traffic and never denies access. A configuration change to such a
 // filter does not drain in-flight requests.

@@ -127,10 +127,10 @@ type FixedAttributes struct {
 	// Remote and DirectRemote are the DownstreamRemote and
 	// DownstreamDirectRemote fields of the request's [telemetry.Record].
 	Remote, DirectRemote netip.AddrPort
-	// UntrustedClientAddr and IgnorePathParameters are the fields of
-	// [filter.Exchange].
+	// The remaining fields are those of [filter.Exchange].
 	UntrustedClientAddr  netip.Addr
 	IgnorePathParameters bool
+	HoldNotice           string
 }
 
 // CheckRequest decides whether an in-flight request is kept, drained or denied
@@ -166,6 +166,7 @@ func (s *Snapshots) exchange(stages int, fixed FixedAttributes) *filter.Exchange
 		State:                at.filterState,
 		UntrustedClientAddr:  fixed.UntrustedClientAddr,
 		IgnorePathParameters: fixed.IgnorePathParameters,
+		HoldNotice:           fixed.HoldNotice,
 		Record: &telemetry.Record{
 			Start:                  time.Now(),
 			DownstreamRemote:       fixed.Remote,

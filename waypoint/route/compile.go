@@ -282,7 +282,7 @@ func (c *compiler) compileRoute(
 		var reason wrapperspb.BytesValue
 		_ = setting.UnmarshalTo(&reason) // the route fails closed in any case
 		c.warnIgnoredField(path, string(reason.GetValue())+"; matching requests are rejected")
-		c.failRouteClosed(errors.New(string(reason.GetValue())))
+		c.failRouteClosed(&MistakeError{Err: errors.New(string(reason.GetValue()))})
 	}
 	c.checkFields(r.ProtoReflect(), path)
 	if err := c.compileMatch(&out.Match, r.GetMatch(), path+".match"); err != nil {

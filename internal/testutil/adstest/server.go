@@ -40,10 +40,11 @@ type Server struct {
 
 // A proxy is the state of one ADS stream. The server's mu guards it.
 type proxy struct {
-	stream     Stream
-	subscribed map[string]map[string]bool // by type URL and name, or "*"
-	queue      []batch
-	queued     chan struct{} // signals an addition to queue
+	lastAnswered map[string]string // nonces, by type URL
+	stream       Stream
+	subscribed   map[string]map[string]bool // by type URL and name, or "*"
+	queue        []batch
+	queued       chan struct{} // signals an addition to queue
 }
 
 // A batch holds responses that are sent back to back.
@@ -107,7 +108,12 @@ func (s *Server) AllResponsesAcknowledged() bool {
 }
 
 func (s *Server) serveStream(stream Stream) error {
-	p := &proxy{stream: stream, subscribed: map[string]map[string]bool{}, queued: make(chan struct{}, 1)}
+	p := &proxy{
+		stream:       stream,
+		subscribed:   map[string]map[string]bool{},
+		lastAnswered: map[string]string{},
+		queued:       make(chan struct{}, 1),
+	}
 	s.mu.Lock()
 	s.proxies[p] = true
 	s.mu.Unlock()
@@ -165,7 +171,9 @@ func (s *Server) handleRequest(p *proxy, req *discoveryv3.DeltaDiscoveryRequest)
 		default:
 		}
 	}
-	if req.GetResponseNonce() != "" {
+	// A proxy repeats the last nonce of a type when it revises its ACK or NACK.
+	if nonce := req.GetResponseNonce(); nonce != "" && nonce != p.lastAnswered[typeURL] {
+		p.lastAnswered[typeURL] = nonce
 		s.unanswered--
 	}
 	names := req.GetResourceNamesSubscribe()

@@ -110,6 +110,9 @@ func (u *Updater) Problems() (all []problems.Problem) {
 			p.Kind = problems.ConfigStale
 			p.TrafficImpact = problems.ServesLastGoodConfig
 		}
+		if b.HoldNotice != "" {
+			p.Reason += "; " + b.HoldNotice
+		}
 		all = append(all, p)
 	}
 	report := u.activeConfigReport()
@@ -117,7 +120,7 @@ func (u *Updater) Problems() (all []problems.Problem) {
 		all = append(all, problems.Problem{
 			Kind:          problems.ConfigStale,
 			Reason:        "changes to routes and policies are waiting for " + h.WaitsFor,
-			Hint:          "Check that the new plugin's module can be downloaded, or delete the plugin.",
+			Hint:          "Check that the plugin's module can be downloaded, or revert the change to the plugin.",
 			AffectedScope: h.Resource,
 			TrafficImpact: problems.ServesLastGoodConfig,
 			Since:         h.Since,

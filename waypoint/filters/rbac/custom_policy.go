@@ -38,6 +38,9 @@ func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics
 // request's telemetry record. A dry-run outcome is not stored there, because
 // that record describes only enforced decisions.
 func (d *DenialLogger) RecordRequest(x *filter.Exchange, t *DecisionTelemetry, reason string) {
+	if !t.Allowed {
+		reason = withHoldNotice(x, t, reason)
+	}
 	t.record(&x.Record.Authz, reason)
 	if !t.Allowed {
 		a := newHTTPRequestAttributes(x)

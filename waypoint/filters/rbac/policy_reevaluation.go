@@ -48,6 +48,7 @@ func (f *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 	}
 	t := f.enforcedOutcomes.lookup(&d)
 	reason := f.denialLogger.explainDecision(f.Enforced, a, a.startTime())
+	reason = withHoldNotice(x, t, reason)
 	f.denialLogger.logDenial(a, t, cmp.Or(reason, t.Reason()), nil)
 	return &filter.Denial{
 			TerminationDetails: d.Details,

@@ -225,10 +225,9 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 }
 
 // TestInvalidRouteKeepsLastGoodRoutes tests a push that contains a route with
-// an invalid regular expression. The previous routes must keep serving, and no
-// additional requests may be allowed. New direct responses and new policies in
-// the same push still apply. If the push changes the routes in any other way,
-// the Service must fail closed, as it would in a newly started waypoint.
+// an invalid regular expression. The previous chain must keep serving, with the new
+// policies. If the push also has another kind of mistake, the Service must fail
+// closed, as it would in a newly started waypoint.
 func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 	replaced := func(m *hcmv3.HttpConnectionManager) {
 		m.GetRouteConfig().VirtualHosts[0].Routes[0].Match = invalidRegexMatch
@@ -249,8 +248,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 		"a new route":         {prependRoutes(invalidRegexRoute()), both()},
 		"a route from before": {replaced, both()},
 		"beside a refusal": {
-			prependRoutes(invalidRegexRoute(), directResponseRoute("/secret", 403)),
-			prependRoutes(directResponseRoute("/secret", 403)),
+			prependRoutes(invalidRegexRoute(), directResponseRoute("/secret", 403)), both(),
 		},
 		"beside new policy": {
 			both(replaced, prependFilters(newDenyFilter(t, "new", anyPrincipal))),
@@ -263,35 +261,35 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 		"beside another mistake": {both(replaced, func(m *hcmv3.HttpConnectionManager) { m.StatPrefix = "" }), nil},
 		"beside a new way in": {
 			prependRoutes(invalidRegexRoute(),
-				invalidRegexRoute(func(r *routev3.Route) { r.Match = directResponseRoute("/x", 0).Match })), nil,
+				invalidRegexRoute(func(r *routev3.Route) { r.Match = directResponseRoute("/x", 0).Match })), both(),
 		},
 		"where a route has gone": {
 			both(prependRoutes(invalidRegexRoute()), func(m *hcmv3.HttpConnectionManager) {
 				v := m.GetRouteConfig().VirtualHosts[0]
 				v.Routes = v.Routes[:1]
-			}), nil,
+			}), both(),
 		},
 		"it has policy of its own": {prependRoutes(invalidRegexRoute(func(r *routev3.Route) {
 			r.TypedPerFilterConfig = map[string]*anypb.Any{"x": testutil.Any(&httprbacv3.RBACPerRoute{})}
-		})), nil},
+		})), both()},
 		"it would go to a subset": {
 			prependRoutes(invalidRegexRoute(func(r *routev3.Route) {
 				r.GetRoute().MetadataMatch = &corev3.Metadata{}
-			})), nil,
+			})), both(),
 		},
 		"it has a rate limit": {
 			prependRoutes(invalidRegexRoute(func(r *routev3.Route) {
 				r.GetRoute().RateLimits = []*routev3.RateLimit{{}}
-			})), nil,
+			})), both(),
 		},
 		"it would refuse": {
 			prependRoutes(invalidRegexRoute(func(r *routev3.Route) { r.Action = directResponseRoute("", 403).Action })),
-			nil,
+			both(),
 		},
 		"beside other hosts' routing": {
 			both(replaced, func(m *hcmv3.HttpConnectionManager) {
 				m.GetRouteConfig().VirtualHosts[0].Domains = []string{"other"}
-			}), nil,
+			}), both(),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -330,8 +328,8 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
 				chains, _ = p.compile()
 				if chains[helloworldClusterName].ConfigErr != nil ||
-					chains[helloworldClusterName].HTTP.ServerName != "newer" {
-					t.Error(`a push with the same invalid route failed the chain or was not applied, want server name "newer"`)
+					chains[helloworldClusterName].HTTP.ServerName != held.HTTP.ServerName {
+					t.Error("a push with the same invalid route failed the chain or was applied, want it to wait")
 				}
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
@@ -374,5 +372,70 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 	p.resources.Listeners["main_internal"] = broken
 	if chains, _ := p.compile(); chains[helloworldClusterName].ConfigErr == nil {
 		t.Error("the deleted chain's last good routes are in use, want it to fail closed")
+	}
+}
+
+// An unsupported route fails closed in a new pod and in Envoy's place, so an invalid
+// route beside it must not make it use an earlier version.
+func TestUnsupportedRouteIsNotHeld(t *testing.T) {
+	c := New(fakeOptions())
+	oneChain(yamlChain{}).pushTo(t, c)
+	chains, _ := oneChain(yamlChain{routes: `{match: {path: /odd}, filter_action: {}},
+		{match: {path: /typo}, route: {cluster: c}, ` + yamlInvalidHeader + `},`}).pushTo(t, c)
+	if servingRoute(chains[0], "/odd").ConfigErr == nil {
+		t.Error("the unsupported route is served, want it to fail closed")
+	}
+	if err := servingRoute(chains[0], "/typo").ConfigErr; err != nil {
+		t.Errorf("the invalid route fails with %v, want the last valid version", err)
+	}
+}
+
+// If the requests of an invalid route cannot be told apart before the filters run,
+// or are prepared differently, the whole chain is held.
+func TestChainIsHeldIfRouteCannotBe(t *testing.T) {
+	const invalid = `route: {cluster: c}, ` + yamlInvalidHeader + `},`
+	for name, next := range map[string]yamlChain{
+		"options": {options: `merge_slashes: true,`, routes: `{match: {path: /a}, ` + invalid},
+		"claim": {routes: `{match: {path: /a, dynamic_metadata: [{filter: jwt, path: [{key: role}],
+			value: {bool_match: true}}]}, ` + invalid},
+	} {
+		c := New(fakeOptions())
+		oneChain(yamlChain{}).pushTo(t, c)
+		chains, report := oneChain(next).pushTo(t, c)
+		if h := chains[0].HTTP; h.HoldNotice == "" || h.MergeSlashes || len(h.Routes.VirtualHosts[0].Routes) != 1 {
+			t.Errorf("%s: the chain is not the last valid version; report: %+v", name, report.Unapplied)
+		}
+	}
+}
+
+func TestHeldChainKeepsItsRDSRoutes(t *testing.T) {
+	withRoute := func(name, filters string) yamlProxy {
+		p := oneChain(yamlChain{rds: `rds: {route_config_name: r, config_source: {ads: {}}},`, filters: filters})
+		p.resources = `{@envoy.config.route.v3.RouteConfiguration, name: r, virtual_hosts: [{name: v, domains: ["*"],
+			routes: [{name: ` + name + `, match: {prefix: /}, route: {cluster: c}}]}]},`
+		return p
+	}
+	script := func(code string) string {
+		return `{name: f, typed_config: {@http.lua.v3.Lua, default_source_code: {inline_string: "` + code + `"}}},`
+	}
+	c := newModelProxy(t).compiler
+	withRoute("old", script("x")).pushTo(t, c)
+	chains, _ := withRoute("new", script("y!")).pushTo(t, c)
+	testutil.NoError(t, chains[0].ConfigErr)
+	if got := servingRoute(chains[0], "/").Name; got != "old" {
+		t.Errorf("route %q serves, want the old one", got)
+	}
+}
+
+// A rollout on another route deletes a cluster that the last valid version names.
+// That is a problem only if held requests can reach it.
+func TestHeldRouteReportsOnlyItsDeletedClusters(t *testing.T) {
+	for path, wantFailure := range map[string]bool{"/a": false, "/b": true} {
+		c := New(fakeOptions())
+		oneChain(yamlChain{routes: `{match: {path: /a}, route: {cluster: c}}, {match: {path: /b}, route: {cluster: gone}},`}).pushTo(t, c)
+		_, report := oneChain(yamlChain{routes: `{match: {path: ` + path + `}, route: {cluster: c}, ` + yamlInvalidHeader + `},`}).pushTo(t, c)
+		if got := slices.ContainsFunc(report.Unapplied, func(u UnappliedResource) bool { return !u.ServesLastGood }); got != wantFailure {
+			t.Errorf("holding %s: report = %+v, want a failure: %v", path, report.Unapplied, wantFailure)
+		}
 	}
 }

@@ -1,0 +1,256 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+)
+
+// keptFilters holds the HTTP filters of an earlier version of a chain that serves
+// in place of the newest.
+type keptFilters struct {
+	// updated has the earlier filters, with two updates. JWT filters have the
+	// newest keys, which istiod rotates without any edit. Plugins from ECDS have
+	// their newest version unless an extension is invalid or loading, as in Envoy.
+	updated []*filterVersion
+	// withPolicies also has the newest policies, which can only deny requests.
+	withPolicies []*filterVersion
+}
+
+// keepFilters returns the filters with which old and oldRoutes can serve in place
+// of ch and its routes. It returns an error if ch has a check that would be skipped:
+// an invalid extension that is new, or a new check that cannot run beside the old
+// one, such as JWT rules or ext_authz.
+func keepFilters(
+	old []*filterVersion, oldRoutes *routev3.RouteConfiguration,
+	ch *compiledChain, routes *routev3.RouteConfiguration,
+) (keptFilters, error) {
+	counterparts := pairFilters(old, ch.filters)
+	kept := keptFilters{updated: slices.Clone(old)}
+	updatesPlugins := len(ch.invalidExtensions) == 0 && len(ch.loadingPlugins) == 0 && len(ch.pendingResources) == 0
+	for i, v := range ch.filters {
+		at := counterparts[i]
+		isNew := at == noCounterpart
+		switch {
+		case v.isExtension:
+			if isNew && v.isInvalidGuard() {
+				return keptFilters{}, newExtensionError(v.name)
+			}
+			if !isNew && updatesPlugins && v.discovered && old[at].discovered && v.disabled == old[at].disabled {
+				kept.updated[at] = v
+			}
+		case !v.isPolicy() && !v.isCheck(): // it waits
+		case !hasSameRouteSettings(v.name, oldRoutes, routes):
+			return keptFilters{}, fmt.Errorf("the routes' settings for filter %q have changed", v.name)
+		case !isNew:
+			kept.updated[at] = v
+		case !v.isPolicy():
+			return keptFilters{}, fmt.Errorf("filter %q was added or changed", v.name)
+		}
+	}
+	kept.withPolicies = addPolicies(kept.updated, ch.filters, counterparts)
+	return kept, nil
+}
+
+func newExtensionError(name string) error { return fmt.Errorf("the code for filter %q is new", name) }
+
+func hasSameRouteSettings(name string, a, b *routev3.RouteConfiguration) bool {
+	var none recheck.ConfigHash
+	return hashFilter(none, name, false, a) == hashFilter(none, name, false, b)
+}
+
+// noCounterpart marks a filter that the earlier version does not have.
+const noCounterpart = -1
+
+// pairFilters returns, for each filter in newest, the index of its counterpart in
+// old. That is an equal filter, or else an extension with the same name. If several
+// extensions have one name, an invalid one counts as an edit where it can.
+func pairFilters(old, newest []*filterVersion) []int {
+	counterparts := slices.Repeat([]int{noCounterpart}, len(newest))
+	isPaired := make([]bool, len(old))
+	pair := func(matches func(v, w *filterVersion) bool) {
+		for i, v := range newest {
+			for j, w := range old {
+				if counterparts[i] == noCounterpart && !isPaired[j] && matches(v, w) {
+					counterparts[i] = j
+					isPaired[j] = true
+				}
+			}
+		}
+	}
+	isEdit := func(v, w *filterVersion) bool { return v.isExtension && w.isExtension && v.name == w.name }
+	pair((*filterVersion).isSameAs)
+	// A plugin that requests skipped is not an earlier version of a guard.
+	pair(func(v, w *filterVersion) bool { return v.isInvalidGuard() && isEdit(v, w) && w.canRun() })
+	pair(func(v, w *filterVersion) bool { return !v.isInvalidGuard() && isEdit(v, w) })
+	return counterparts
+}
+
+// addPolicies returns old with those policies of newest that it lacks. Each follows
+// the counterparts of the filters that precede it in newest, so that it can read
+// their output, such as JWT claims.
+func addPolicies(old, newest []*filterVersion, counterparts []int) []*filterVersion {
+	router := len(old) - 1
+	before := make([][]*filterVersion, len(old)) // the new policies before each old filter
+	next := 0
+	for i, v := range newest {
+		if at := counterparts[i]; at != noCounterpart {
+			next = min(max(next, at+1), router)
+		} else if v.isPolicy() {
+			added := new(*v)
+			added.filter = v.filter.(filter.Policy).DenyOnly()
+			before[next] = append(before[next], added)
+		}
+	}
+	var all []*filterVersion
+	for i, v := range old {
+		if v.isPolicy() && !slices.Contains(counterparts, i) {
+			v = new(*v)
+			v.isSuperseded = true
+		}
+		all = append(all, before[i]...)
+		all = append(all, v)
+	}
+	return all
+}
+
+// isPolicy reports whether v can only deny requests, so that it is safe to add.
+func (v *filterVersion) isPolicy() bool {
+	p, ok := v.filter.(filter.Policy)
+	return ok && !p.WritesRequestMetadata()
+}
+
+// isCheck reports whether v runs and can decide access, other than as a policy.
+func (v *filterVersion) isCheck() bool {
+	return v.filter != nil && v.canRun() && !v.isPolicy() &&
+		filterRole(v.decoded.TypeName) == filterRoleAccessControl
+}
+
+// isInvalidGuard reports whether v is an invalid extension that must not be skipped.
+func (v *filterVersion) isInvalidGuard() bool {
+	return v.extensionErr != nil && v.err != nil && !v.isLoading
+}
+
+// isFromPolicy reports whether istiod generates filters like v from
+// AuthorizationPolicies and RequestAuthentications.
+func (v *filterVersion) isFromPolicy() bool {
+	name := v.decoded.TypeName
+	return strings.HasSuffix(name, ".RBAC") || strings.HasSuffix(name, ".ExtAuthz") ||
+		strings.HasSuffix(name, ".JwtAuthentication")
+}
+
+func (v *filterVersion) isSameAs(w *filterVersion) bool {
+	return v.name == w.name && v.disabled == w.disabled && v.decoded.TypeName == w.decoded.TypeName &&
+		v.identity == w.identity && v.canRun() == w.canRun()
+}
+
+// filterIdentity hashes packed, the configuration of v, without its JWT keys.
+func filterIdentity(v *filterVersion, packed *anypb.Any) serializedConfigHash {
+	if jwt, ok := v.decoded.Message.(*jwtv3.JwtAuthentication); ok {
+		jwt = proto.CloneOf(jwt)
+		for _, p := range jwt.GetProviders() {
+			p.JwksSourceSpecifier = nil
+		}
+		return computeDigest(marshalDecoded(jwt))
+	}
+	if !v.isExtension && v.access.configHash != (recheck.ConfigHash{}) {
+		return serializedConfigHash(v.access.configHash) // policies are too large to hash twice
+	}
+	return computeDigest(packed.GetValue())
+}
+
+func selectFilters(filters []*filterVersion, keep func(*filterVersion) bool) []*filterVersion {
+	return slices.DeleteFunc(slices.Clone(filters), func(v *filterVersion) bool { return !keep(v) })
+}
+
+func withoutPolicies(filters []*filterVersion) []*filterVersion {
+	return selectFilters(filters, func(v *filterVersion) bool { return !v.isPolicy() })
+}
+
+// losesCheck reports whether newest has removed, changed or reordered the checks
+// of old.
+func losesCheck(old, newest []*filterVersion) bool {
+	for _, check := range selectFilters(old, (*filterVersion).isCheck) {
+		i := slices.IndexFunc(newest, check.isSameAs)
+		if i < 0 {
+			return true
+		}
+		newest = newest[i+1:]
+	}
+	return false
+}
+
+// addsExtension reports whether newest has an extension without a counterpart in
+// old.
+func addsExtension(old, newest []*filterVersion) bool {
+	for i, at := range pairFilters(old, newest) {
+		if at == noCounterpart && newest[i].isExtension {
+			return true
+		}
+	}
+	return false
+}
+
+// onlyPoliciesChanged reports whether the extensions of newest are those of old,
+// and can rely on the same filters. newest may also have a stand-in for a plugin
+// that other chains already run.
+func onlyPoliciesChanged(old, newest []*filterVersion) bool {
+	before := selectFilters(old, func(v *filterVersion) bool { return v.isExtension })
+	after := selectFilters(newest, func(v *filterVersion) bool {
+		isKnown := slices.ContainsFunc(before, func(w *filterVersion) bool { return w.name == v.name })
+		return v.isExtension && (isKnown || !v.isStandIn)
+	})
+	return slices.EqualFunc(before, after, (*filterVersion).isSameAs) && !changesInputs(old, newest)
+}
+
+// changesInputs reports whether newest has changed something that an extension of
+// old may rely on: a built-in guard, a filter that changes requests, or a header
+// that holds a JWT claim.
+func changesInputs(old, newest []*filterVersion) bool {
+	isTransformer := func(v *filterVersion) bool {
+		return filterRole(v.decoded.TypeName) == filterRoleChangesAttributes
+	}
+	if !slices.EqualFunc(selectFilters(old, isTransformer), selectFilters(newest, isTransformer), (*filterVersion).isSameAs) {
+		return true
+	}
+	guards := selectFilters(old, func(v *filterVersion) bool { return !v.isExtension && !v.isFromPolicy() })
+	if losesCheck(guards, newest) {
+		return true
+	}
+	for _, v := range old {
+		for _, h := range v.jwtHeaders {
+			if !slices.ContainsFunc(newest, func(w *filterVersion) bool { return slices.Contains(w.jwtHeaders, h) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// A jwtHeader is a request header that jwt_authn sets to a claim, or to the whole
+// payload if claim is empty. An extension can trust it only for as long as the
+// filter removes the client's value.
+type jwtHeader struct{ name, claim string }
+
+// jwtHeadersOf returns the headers that config sets, if it configures jwt_authn.
+func jwtHeadersOf(config proto.Message) (headers []jwtHeader) {
+	jwt, _ := config.(*jwtv3.JwtAuthentication)
+	for _, p := range jwt.GetProviders() {
+		if name := p.GetForwardPayloadHeader(); name != "" {
+			headers = append(headers, jwtHeader{name: strings.ToLower(name)})
+		}
+		for _, to := range p.GetClaimToHeaders() {
+			headers = append(headers, jwtHeader{strings.ToLower(to.GetHeaderName()), to.GetClaimName()})
+		}
+	}
+	return headers
+}

@@ -1,0 +1,148 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+)
+
+// notice explains the hold to someone who wonders why a request was denied.
+func (h *chainHold) notice() string {
+	const waiting = "so edits other than new denials are waiting"
+	if h.mistake == nil {
+		return "this Service is held at its last valid configuration until " +
+			failures.Clean(h.awaitedPlugin) + " has loaded, " + waiting
+	}
+	scope := "this Service"
+	if h.routes != nil {
+		scope = "this route of the Service"
+	}
+	return fmt.Sprintf("%s is held at its last valid configuration by a mistake (%s), %s",
+		scope, failures.Clean(h.mistake.Error()), waiting)
+}
+
+// maxReportedServices limits the Services that the report of one plugin names.
+const maxReportedServices = 5
+
+// heldServicesNotice returns [UnappliedResource.HoldNotice] for the named chains.
+func heldServicesNotice(chains []string) string {
+	var names []string
+	for _, chain := range chains {
+		names = append(names, serviceName(chain))
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	list := strings.Join(names[:min(len(names), maxReportedServices)], ", ")
+	if more := len(names) - maxReportedServices; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	if len(names) == 1 {
+		return list + " is held at its last valid configuration, so edits other than new denials are waiting"
+	}
+	return list + " are held at their last valid configuration, so edits other than new denials are waiting"
+}
+
+// serviceName returns the host of the Service that a chain serves, or else the
+// chain's name.
+func serviceName(chain string) string {
+	if host := istioname.ClusterHost(chain); host != "" {
+		return "Service " + host
+	}
+	return "filter chain " + chain
+}
+
+// unappliedRoutes describes the mistake in the routes of a chain for a [Report].
+func (h *chainHold) unappliedRoutes(chain compileStatus) UnappliedResource {
+	part := UnappliedResource{
+		Resource:             chain.String(),
+		Reason:               h.routeErr.Error() + "; a new pod would fail closed",
+		ServesLastGood:       true,
+		HoldNotice:           heldServicesNotice([]string{chain.subresourceName}),
+		ShouldReportToIstiod: true,
+		TypeURL:              TypeListener,
+		Name:                 chain.resourceName,
+	}
+	if h.routes != nil {
+		part.HoldNotice = "for the requests of that route, " + part.HoldNotice
+	}
+	return part
+}
+
+// checkHeldClusters returns an error if the earlier version of a held chain uses a
+// cluster that no longer exists. hold may be nil.
+func (c *Compiler) checkHeldClusters(hold *chainHold) error {
+	if hold == nil {
+		return nil
+	}
+	for _, name := range hold.staleClusters {
+		if c.clusters[name] == nil {
+			return fmt.Errorf("the last valid routes are still in use, but their cluster %q was deleted", name)
+		}
+	}
+	return nil
+}
+
+// staleExtensions returns the invalid extensions of ch in whose place an earlier
+// version runs.
+func (ch *compiledChain) staleExtensions() []invalidExtension {
+	switch {
+	case ch.runtimeChain.ConfigErr != nil:
+		return nil
+	case ch.holdsAllRequests():
+		return ch.invalidExtensions
+	}
+	return slices.DeleteFunc(slices.Clone(ch.invalidExtensions), func(x invalidExtension) bool { return !x.hasStandIn })
+}
+
+// A staleExtensionList collects the invalid extensions for a [Report]. It lists a
+// plugin once, however many chains use it.
+type staleExtensionList struct {
+	parts      []UnappliedResource
+	heldChains map[UnappliedResource][]string
+}
+
+func (l *staleExtensionList) add(x invalidExtension, chain compileStatus) {
+	outcome := "fail closed"
+	if x.failsOpen() {
+		outcome = "skip the plugin"
+	}
+	part := UnappliedResource{
+		Resource:             chain.String(),
+		Reason:               fmt.Sprintf("%v; a new pod would %s", x.err(), outcome),
+		StaleExtension:       true,
+		ServesLastGood:       true,
+		ShouldReportToIstiod: true,
+		TypeURL:              TypeListener,
+		Name:                 chain.resourceName,
+	}
+	if v := x.version; v.discovered {
+		part.Resource = "TypedExtensionConfig " + v.name
+		part.Reason = fmt.Sprintf("%v; a new pod would %s", x.cause(), outcome)
+		part.TypeURL = TypeExtension
+		part.Name = v.name
+	}
+	if l.heldChains == nil {
+		l.heldChains = map[UnappliedResource][]string{}
+	}
+	held, isListed := l.heldChains[part]
+	if !isListed {
+		l.parts = append(l.parts, part)
+	}
+	if chain.hold != nil && chain.hold.routes == nil {
+		held = append(held, chain.subresourceName)
+	}
+	l.heldChains[part] = held
+}
+
+func (l *staleExtensionList) unapplied() []UnappliedResource {
+	parts := slices.Clone(l.parts)
+	for i, part := range parts {
+		if held := l.heldChains[part]; len(held) > 0 {
+			parts[i].HoldNotice = heldServicesNotice(held)
+		}
+	}
+	return parts
+}
