@@ -6,8 +6,6 @@
 #   FUZZTIME  Total duration in seconds (default 300).
 #   EACH      Duration of each target in seconds, in place of FUZZTIME.
 #   COUNT     Number of targets to run (default 1).
-#   PREFER    Package directories, separated by spaces. If any of them has a
-#             target, only their targets take part in the rotation.
 #   TARGETS   A regular expression that selects targets by "package Name" in
 #             place of the rotation, such as 'h2 Fuzz'. TARGETS=. selects all.
 #   TURN      A number to rotate by in place of the number of commits.
@@ -33,8 +31,6 @@ else
 		TURN=$(git rev-list --count HEAD)
 		[ "$(git rev-parse --is-shallow-repository)" = false ] || TURN=$(($(date +%s) / 86400))
 	fi
-	mapfile -t preferred < <(for dir in ${PREFER:-}; do printf '%s\n' "${all[@]}" | grep "^$dir " || true; done)
-	[ ${#preferred[@]} -eq 0 ] || all=("${preferred[@]}")
 	chosen=()
 	for ((i = 0; i < ${COUNT:-1}; i++)); do
 		chosen+=("${all[(TURN * ${COUNT:-1} + i) % ${#all[@]}]}")

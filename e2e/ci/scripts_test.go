@@ -44,7 +44,7 @@ func (r *repository) run(command string) (string, int) {
 	r.t.Helper()
 	cmd := exec.CommandContext(r.t.Context(), "bash", "-c", command)
 	cmd.Dir = r.dir
-	cmd.Env = []string{"HOME=" + r.home, "PATH=" + r.home + ":" + os.Getenv("PATH"), "BASE=HEAD~"}
+	cmd.Env = []string{"HOME=" + r.home, "PATH=" + r.home + ":" + os.Getenv("PATH")}
 	out, err := cmd.CombinedOutput()
 	if _, exited := errors.AsType[*exec.ExitError](err); !exited {
 		testutil.NoError(r.t, err)
@@ -75,77 +75,42 @@ func (r *repository) calls() []string {
 	return strings.FieldsFunc(out, func(c rune) bool { return c == '\n' })
 }
 
-func TestChangedFilesSelectSteps(t *testing.T) {
-	const (
-		all          = "test lint luajit e2e alone race lab release fuzz gateway-api"
-		proxySuites  = "bench faults parity protocol browser telemetry"
-		policySuites = "policy samples"
-	)
-	for _, c := range []struct{ file, steps, without string }{
-		{"docs/README.md", "test lint e2e race lab", proxySuites + " " + policySuites},
-		{"README.md", "test lint e2e race lab release", "bench faults parity protocol telemetry policy samples"},
-		{"docs/guides/alerts.md", "test lint e2e race lab", "bench faults parity protocol browser policy samples"},
-		{"docs/guides/least-privilege.md", "test lint e2e race lab", proxySuites + " samples"},
-		{"internal/cli/authzcmd/a.go", "test lint e2e race lab fuzz", proxySuites},
-		{"authz/x/manifest/a.go", "test lint e2e race lab fuzz", "bench faults parity protocol telemetry"},
-		{"authz/istio/a.go", "test lint e2e alone race lab fuzz", ""},
-		{"e2e/lab/ztun/a.go", "test lint e2e alone race lab gateway-api", policySuites},
-		{"waypoint/cluster/a.go", "test lint e2e alone race lab fuzz", policySuites},
-		{"waypoint/filters/lua/a.go", "test lint luajit e2e alone race lab fuzz", policySuites},
-		{"waypoint/filters/rbac/a.go", "test lint e2e alone race lab fuzz", ""},
-		{"waypoint/route/a.go", "test lint e2e alone race lab fuzz gateway-api", policySuites},
-		{"authz/eval.go", "test lint e2e alone race lab fuzz", ""},
-		{"charts/waypoint/alerts.yaml", "test lint e2e alone race lab release", ""},
-		{"a/new/directory.go", "test lint e2e alone race lab fuzz", ""},
-		{"go.mod", all, ""},
-	} {
-		t.Run(c.file, func(t *testing.T) {
-			t.Parallel()
-			r := newRepository(t)
-			r.commit(c.file)
-			if got := strings.Join(strings.Fields(r.mustRun(".ci/run --list")), " "); got != c.steps {
-				t.Errorf("the steps are %q, want %q", got, c.steps)
-			}
-			if got := strings.Join(strings.Fields(r.mustRun("ALL=1 .ci/run --list")), " "); got != all {
-				t.Errorf("with ALL=1, the steps are %q, want %q", got, all)
-			}
-			r.mustRun(".ci/run e2e")
-			want := "e2e WITHOUT=" + c.without + " ON_ENVOY="
-			if calls := r.calls(); len(calls) != 2 || !strings.HasPrefix(calls[1], want) {
-				t.Errorf("the calls of make are %q, want install-deps and %q", calls, want)
-			}
-		})
+func TestEveryChangeRunsTheSameSteps(t *testing.T) {
+	r := newRepository(t)
+	for _, file := range []string{"docs/README.md", "waypoint/route/a.go", "go.mod"} {
+		r.commit(file)
+		if got, want := r.mustRun(".ci/run --list"), "test\nlint\nluajit\ne2e\nrace\nlab\n"; got != want {
+			t.Errorf("after a change to %s, the steps are %q, want %q", file, got, want)
+		}
+		r.mustRun(".ci/run")
+		calls := r.calls()
+		slices.Sort(calls)
+		for i, call := range calls {
+			calls[i], _, _ = strings.Cut(call, " ON_ENVOY=")
+		}
+		want := []string{"--keep-going lint", "e2e", "install-deps", "lab", "luajit", "race PACKAGES=./waypoint", "test SHORT="}
+		if !slices.Equal(calls, want) {
+			t.Errorf("after a change to %s, the calls of make are %q, want %q", file, calls, want)
+		}
 	}
 }
 
-func TestGitErrorSelectsEveryStep(t *testing.T) {
+// A renamed fixture would otherwise stop running on Envoy unnoticed.
+func TestFixturesForEnvoyExist(t *testing.T) {
 	r := newRepository(t)
-	want := r.mustRun("ALL=1 .ci/run --list")
-	if got := r.mustRun("GIT_DIR=missing .ci/run --list 2>/dev/null"); got != want {
-		t.Errorf("the steps are %q, want %q", got, want)
-	}
-}
-
-func TestOnlyCodeChangesSelectTheRaceDetector(t *testing.T) {
-	r := newRepository(t)
-	r.commit("xdsclient/client.go")
-	for line, want := range map[string]bool{
-		"// A comment.":       false,
-		"\t// A comment.":     false,
-		"\tn++ // A comment.": true,
-		"//go:build linux":    true,
-		"/* A comment. */ n":  true,
-	} {
-		out := r.mustRun("git checkout -q . && echo '" + line + "' >>xdsclient/client.go && BASE=HEAD .ci/concurrent")
-		if got := strings.Contains(out, "./xdsclient"); got != want {
-			t.Errorf("after adding %q: selected = %v, want %v", line, got, want)
+	r.mustRun(".ci/run e2e")
+	_, pattern, _ := strings.Cut(r.calls()[1], "ON_ENVOY=")
+	for name := range strings.SplitSeq(strings.Trim(pattern, "^()$"), "|") {
+		fixture, err := os.ReadFile("../fake/testdata/" + name + ".txt")
+		if err != nil || strings.Contains(string(fixture), "\n-- ours") {
+			t.Errorf("fixture %q cannot run on Envoy; error: %v", name, err)
 		}
 	}
 }
 
 func TestRunReportsEveryFailingStep(t *testing.T) {
 	r := newRepository(t)
-	out, code := r.run("ALL=1 FAIL='test race fuzz' .ci/run")
+	out, code := r.run("FAIL='test race' .ci/run")
 	if code != 1 {
 		t.Errorf("exit code = %d, want 1", code)
 	}
@@ -157,11 +122,11 @@ func TestRunReportsEveryFailingStep(t *testing.T) {
 			passed = append(passed, f[3])
 		}
 	}
-	if want := []string{"test", "race", "fuzz"}; !slices.Equal(failed, want) {
+	if want := []string{"test", "race"}; !slices.Equal(failed, want) {
 		t.Errorf("the failed steps are %q, want %q:\n%s", failed, want, out)
 	}
-	if len(passed) != 8 {
-		t.Errorf("the passed steps are %q, want the other 8", passed)
+	if len(passed) != 5 {
+		t.Errorf("the passed steps are %q, want the other 5", passed)
 	}
 	if out, code := r.run(".ci/run tset"); code != 2 {
 		t.Errorf("an unknown step exited with %d, want 2:\n%s", code, out)
@@ -169,7 +134,7 @@ func TestRunReportsEveryFailingStep(t *testing.T) {
 }
 
 func TestRunFailsIfABackgroundStepIsKilled(t *testing.T) {
-	out, code := newRepository(t).run("KILL=release .ci/run test release")
+	out, code := newRepository(t).run("KILL=race .ci/run test race")
 	if code != 1 || !strings.Contains(out, "it was stopped") {
 		t.Errorf("exit code = %d, want 1 and a stopped step:\n%s", code, out)
 	}
@@ -189,7 +154,7 @@ func TestFuzzingContinuesAfterAFailure(t *testing.T) {
 
 func TestLongChecksResume(t *testing.T) {
 	r := newRepository(t)
-	const parts = 14
+	const parts = 17
 	for _, c := range []struct {
 		name, command string
 		code, calls   int

@@ -59,18 +59,20 @@ build() {
 	echo "built $4 in $((SECONDS - began)) s" >&2
 }
 
-# packaged installs the packages unless they are cached. It skips their
+# install_packages installs the packages unless they are cached. It skips their
 # dependencies, which only a node needs.
-packaged() {
+install_packages() {
 	[[ -e $packaged/done ]] && return
-	command -v micromamba >/dev/null || return
 	echo "installing ${packages[*]}" >&2
 	rm -rf "$packaged"
-	micromamba create --quiet --yes --no-deps --root-prefix "$cache/micromamba" --prefix "$packaged" --override-channels -c conda-forge "${packages[@]}" >&2 &&
-		touch "$packaged/done"
+	micromamba create --quiet --yes --no-deps --root-prefix "$cache/micromamba" --prefix "$packaged" --override-channels -c conda-forge "${packages[@]}" >&2
+	touch "$packaged/done"
 }
 
-if [[ -z ${GOWAYPOINT_LAB_NEWEST:-} ]] && packaged; then
+# If micromamba fails, so does this script. Compiling Kubernetes instead would hide
+# the cause, and exceed CI's time limit.
+if [[ -z ${GOWAYPOINT_LAB_NEWEST:-} ]] && { [[ -e $packaged/done ]] || command -v micromamba >/dev/null; }; then
+	install_packages
 	kubernetes=$packaged
 else
 	kubernetes=$built
