@@ -304,7 +304,7 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 	m.editMainListener(editHTTPConnManager(newRoutePrepender("/hello/new", &routev3.Route{
 		Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: 418}},
 	})))
-	m.await("/hello/new", "500") // the old routes must not serve what a new one denies
+	m.await("/hello/new", "418") // only the invalid route waits
 	m.await("/hello", "200 one")
 
 	// istiod drops a mistyped field, such as inline_strng.
@@ -312,7 +312,7 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 	m.denyAdmin()
 	m.await("/hello", "200 one")
 
-	// A changed match waits for the fix too.
+	// With another match, it is a new route, whose script has no previous version.
 	m.setRouteScript(script(`"`))
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		for _, r := range h.GetRouteConfig().GetVirtualHosts()[0].GetRoutes() {
@@ -321,8 +321,7 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 			}
 		}
 	}))
-	m.waitForConfigAfter(t, 0)
-	m.await("/hello", "200 one")
+	m.await("/hello", "500")
 	m.setRouteScript(script("two"))
 	m.await("/hello", "200 two")
 	m.await("/hello/new", "418")
@@ -388,11 +387,9 @@ func TestInvalidEditThatChangesKind(t *testing.T) {
 	m.awaitStale()
 }
 
-// A route must not run without a script because the script was added in an
-// invalid edit.
-func TestRouteFailsClosedWithoutItsScript(t *testing.T) {
+// A route's first script is a new guard, even if its filter is not new.
+func TestNewInvalidScriptOfRouteFailsClosed(t *testing.T) {
 	m := startEditedMesh(t, func(m editedMesh) { m.setInline(luaFilter("one")) })
-	m.setInline(&luav3.Lua{SourceCodes: map[string]*corev3.DataSource{"guard": luaSource(`"`)}})
-	m.setRouteScript(&luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_Name{Name: "guard"}})
+	m.setRouteScript(&luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_SourceCode{SourceCode: luaSource(`"`)}})
 	testutil.WaitFor(t, "status 500", func() bool { return strings.HasPrefix(m.get("/hello"), "500") })
 }
