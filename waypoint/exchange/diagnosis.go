@@ -80,7 +80,7 @@ func (e *exchange) diagnoseFailure() {
 		Request:             &e.fwd.req,
 		Received:            e.ReceivedHeaders(),
 		Seen:                e.x.Seen,
-		HoldNotice:          e.x.HoldNotice,
+		HoldNotice:          e.hcm.HoldNotice,
 		Routes:              e.hcm.Routes,
 		Route:               e.fwd.route,
 		Cluster:             e.fwd.cluster,

@@ -159,18 +159,19 @@ func Measure(probe filter.DryRunProbe, stages int, s *Snapshots, fixed FixedAttr
 // exchange returns the request as it was after the given number of stages.
 func (s *Snapshots) exchange(stages int, fixed FixedAttributes) *filter.Exchange {
 	at := &s.snapshots[stages]
-	return &filter.Exchange{
+	x := &filter.Exchange{
 		Conn:                 fixed.DownstreamConn,
 		Request:              at.head,
 		Metadata:             at.dynamicMetadata,
 		State:                at.filterState,
 		UntrustedClientAddr:  fixed.UntrustedClientAddr,
 		IgnorePathParameters: fixed.IgnorePathParameters,
-		HoldNotice:           fixed.HoldNotice,
 		Record: &telemetry.Record{
 			Start:                  time.Now(),
 			DownstreamRemote:       fixed.Remote,
 			DownstreamDirectRemote: fixed.DirectRemote,
 		},
 	}
+	x.SetHoldNotice(fixed.HoldNotice)
+	return x
 }

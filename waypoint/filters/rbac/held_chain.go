@@ -41,8 +41,8 @@ func (f *httpFilter) denies(x *filter.Exchange) bool {
 // of its filter chain, whose policies the user may already have changed. x is nil
 // for a connection.
 func withHoldNotice(x *filter.Exchange, t *DecisionTelemetry, reason string) string {
-	if x == nil || x.HoldNotice == "" {
+	if x == nil || x.HoldNotice() == "" {
 		return reason
 	}
-	return cmp.Or(reason, t.Reason()) + "; " + x.HoldNotice
+	return cmp.Or(reason, t.Reason()) + "; " + x.HoldNotice()
 }
