@@ -45,7 +45,8 @@ func unseenPods(set *manifest.Set) map[string][]*istio.Workload {
 	for i := range set.Mesh.Services {
 		s := &set.Mesh.Services[i]
 		if len(s.Selector) > 0 && len(set.WorkloadsWithLabels(s.Namespace, s.Selector)) == 0 {
-			all[s.Namespace] = append(all[s.Namespace], &istio.Workload{Namespace: s.Namespace, Name: s.Name, Labels: s.Selector})
+			pods := &istio.Workload{Namespace: s.Namespace, Name: s.Name, Labels: s.Selector}
+			all[s.Namespace] = append(all[s.Namespace], pods)
 		}
 	}
 	return all
@@ -148,7 +149,9 @@ func (e *edit) renumberedPorts(s, old *istio.Service) (all []candidate) {
 		}
 		removed := slices.DeleteFunc(slices.Clone(old.Ports), func(p istio.Port) bool { return hasPort(s, p.Number) })
 		target := e.after.Manifests.TargetPort(s.Object, added.Number)
-		hasSameTarget := func(p istio.Port) bool { return e.before.Manifests.TargetPort(old.Object, p.Number) == target }
+		hasSameTarget := func(p istio.Port) bool {
+			return e.before.Manifests.TargetPort(old.Object, p.Number) == target
+		}
 		if i := slices.IndexFunc(removed, hasSameTarget); i >= 0 {
 			removed = removed[i : i+1]
 		}
