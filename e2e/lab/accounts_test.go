@@ -35,6 +35,7 @@ gateway() {
 enroll() { gateway waypoint $1; kubectl label namespace $NS istio.io/use-waypoint=waypoint; }
 guard() { policy read "$(on Gateway $1), $GET"; }
 printed() { eval "$("$@" | sed -n 's/.*[Rr]un: //p' | sort -u)"; }
+exempt() { k label service $1 $(w status $2 | sed -n "s/.*To exempt Service $NS.$1, give it the label \([^ ]*\)\. .*/\1/p"); }
 repair() { printed w status $1; w status $1 --wait 1m; }
 `
 
@@ -74,12 +75,17 @@ func (a *accountTest) client(target string, keep bool) *http.Client {
 	}
 	address, err := a.RunShellCommand(a.ctx, "kubectl get -n "+a.namespace+" "+query)
 	testutil.NoError(a.t, err)
+	return a.dialer().HTTPClient(strings.TrimSpace(address), keep)
+}
+
+// dialer returns a dialer for the client's pod.
+func (a *accountTest) dialer() PodMeshDialer {
 	pods, err := a.WaitForReadyPods(a.ctx, a.namespace, "app=client", 1, 0)
 	testutil.NoError(a.t, err)
 	dialer, err := a.MeshRoutedClient(a.ctx, a.namespace, pods[0].Name)
 	testutil.NoError(a.t, err)
 	a.t.Cleanup(dialer.Close)
-	return dialer.HTTPClient(strings.TrimSpace(address), keep)
+	return dialer
 }
 
 // await waits until a GET and a POST to target get the wanted statuses.
@@ -95,15 +101,35 @@ func (a *accountTest) await(target, want string) {
 	})
 }
 
+// awaitEcho waits until port 9000 of the named Service echoes a line.
+func (a *accountTest) awaitEcho(service string) {
+	a.t.Helper()
+	address, err := a.VIP(a.ctx, a.namespace, service, 9000)
+	testutil.NoError(a.t, err)
+	dialer := a.dialer()
+	testutil.Within(a.t, 30*time.Second, func() error {
+		conn, err := dialer.Connect(a.ctx, address)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		return checkEcho(conn)
+	})
+}
+
 // testAccounts makes later changes around the waypoints of service accounts.
 func (mt *meshTest) testAccounts(ctx context.Context, t *testing.T) {
 	for namespace, test := range map[string]func(*accountTest){
-		"later-service": (*accountTest).laterService,
-		"only-accounts": (*accountTest).onlyAccounts,
-		"stateful":      (*accountTest).statefulSet,
-		"new-account":   (*accountTest).newAccount,
-		"kept":          (*accountTest).keptConnections,
-		"default-image": (*accountTest).defaultImage,
+		"later-service":  (*accountTest).laterService,
+		"only-accounts":  (*accountTest).onlyAccounts,
+		"stateful":       (*accountTest).statefulSet,
+		"new-account":    (*accountTest).newAccount,
+		"kept":           (*accountTest).keptConnections,
+		"default-image":  (*accountTest).defaultImage,
+		"second-service": (*accountTest).secondService,
+		"by-name":        (*accountTest).gatewayMadeByHand,
+		"tcp-cache":      (*accountTest).tcpCache,
+		"admin-service":  (*accountTest).adminService,
 	} {
 		t.Run(namespace, func(t *testing.T) { test(mt.newAccountTest(ctx, t, namespace)) })
 	}
@@ -123,6 +149,74 @@ func (a *accountTest) laterService() {
 	a.run("repair", 0)
 	a.await("admin", enforced)
 	a.run("w delete cart-waypoint --yes", 2, "unsafe: ")
+}
+
+// secondService exposes the pods again, without the policy of their first Service.
+func (a *accountTest) secondService() {
+	const warning = "Service second-service/api reaches the pods of Service second-service/cart without AuthorizationPolicy read: it allows POST"
+	a.run("enroll; read_only; own cart; service api", 0)
+	a.await("cart", enforced)
+	a.await("api", unenforced)
+	a.run("w status cart-waypoint", 0, warning)
+	a.run("repair cart-waypoint", 0, "Service api uses the waypoint", warning)
+	a.run(`policy read "$(on Service "cart}, {kind: Service, group: '', name: api"), $GET"`, 0)
+	a.await("api", enforced)
+	if out := a.run("w status cart-waypoint --wait 30s", 0); strings.Contains(out, "reaches the pods") {
+		a.t.Error("status still warns after the policy has got both Services")
+	}
+}
+
+// gatewayMadeByHand has a waypoint for one Service that merely has the name of an
+// account's. A Gateway of an earlier release looks the same.
+func (a *accountTest) gatewayMadeByHand() {
+	const pod = "k get pods -l gateway.networking.k8s.io/gateway-name=cart-waypoint -o name"
+	const restart = "waypoint by-name/cart-waypoint will restart"
+	a.run("gateway cart-waypoint; guard cart-waypoint; service internal; k label service cart istio.io/use-waypoint=cart-waypoint", 0)
+	a.await("cart", enforced)
+	a.await("internal", unenforced)
+	a.run("w status cart-waypoint --wait 30s", 0, "/internal of service account cart does not use", "The repair restarts waypoint")
+
+	// The notice comes first, and exactly if the pod is replaced.
+	out := a.run(`old=$(`+pod+`); printed w status cart-waypoint; k wait --for=delete $old --timeout 2m`, 0, restart, "configured")
+	if strings.Index(out, restart) > strings.Index(out, "configured") {
+		a.t.Error("apply announces the restart after it has changed the Gateway")
+	}
+	a.await("internal", enforced)
+	out = a.run(`old=$(`+pod+`); own cart; k rollout status deployment/cart-waypoint; [ "$old" = "$(`+pod+`)" ]`, 0)
+	if strings.Contains(out, restart) {
+		a.t.Error("a repeated apply announces a restart")
+	}
+}
+
+// tcpCache adds a TCP Service, which the waypoint's policy on methods would close.
+func (a *accountTest) tcpCache() {
+	const closed = "port 9000 of Service tcp-cache/cache is closed to every client"
+	a.run(`enroll; own cart; guard cart-waypoint
+		object v1 Service cache "selector: {app: cart}, ports: [{name: tcp, port: 9000, targetPort: 5001}]"`, 0)
+	a.awaitEcho("cache")
+	a.run("w status cart-waypoint", 1, "The repair needs --force", closed)
+	a.run("own cart", 2, closed, "give it the label istio.io/use-waypoint=waypoint")
+	a.awaitEcho("cache")
+	a.run("exempt cache cart-waypoint; own cart; w status cart-waypoint --wait 30s", 0, "left out: Service tcp-cache/cache")
+	a.awaitEcho("cache")
+	a.await("cart", enforced)
+}
+
+// adminService adds a Service for one client, which the waypoint's policy would
+// open to all.
+func (a *accountTest) adminService() {
+	const opened, denied = "Service admin-service/admin: DENIED -> ALLOWED", "403 403"
+	a.run(`enroll; own cart; guard cart-waypoint; service admin
+		policy admin "$(on Service admin), rules: [{from: [{source: {principals: [cluster.local/ns/$NS/sa/ops]}}]}]"`, 0)
+	a.await("admin", denied)
+	a.run("w status cart-waypoint", 0, "The repair needs --force", opened)
+	a.run("repair cart-waypoint", 0)
+	a.run("own cart", 2, "unsafe: "+opened)
+	a.run("w canary 100% --service-account cart --yes", 2, "unsafe: "+opened)
+	a.await("admin", denied)
+	a.run("exempt admin cart-waypoint; own cart; w status cart-waypoint --wait 30s", 0, "left out: Service admin-service/admin")
+	a.await("admin", denied)
+	a.await("cart", enforced)
 }
 
 func (a *accountTest) onlyAccounts() {

@@ -41,7 +41,7 @@ func (s *accountStory) deny(policy, gateway, method string) {
 // deploy replaces a Deployment and its pods with those of its manifest.
 func (s *accountStory) deploy(app, account string) {
 	s.do("remove Deployment shop/%s", app)
-	s.do("patch Deployment shop/%s {spec: {template: {metadata: {labels: {app: %[1]s}}, spec: {serviceAccountName: %s, containers: [{name: a}]}}}}", app, account)
+	s.do("patch Deployment shop/%s {spec: {template: {metadata: {labels: {app: %[1]s}}, spec: {serviceAccountName: %s, containers: [{name: a, ports: [{containerPort: 80}]}]}}}}", app, account)
 	s.scale(app, 1)
 }
 
@@ -135,12 +135,24 @@ func (s *accountStory) report() string {
 	return out
 }
 
+// isRecorded reports whether an annotation shows that the waypoint is the account's.
+func (s *accountStory) isRecorded() bool {
+	for _, o := range s.objects {
+		annotations := stringsAt(o, "metadata", "annotations")
+		if annotations[accountsAnnotation] != "" || annotations[movedAnnotation] == "true" {
+			return true
+		}
+	}
+	return false
+}
+
 var repairPattern = regexp.MustCompile(`(?m)un: waypoint apply(?: --for (\S+))?(?: --name (\S+))? --service-account cart -n shop --yes$`)
 
 func (s *accountStory) checkAndRepair() {
 	strays, harmed := s.truth()
 	report := s.report()
-	if failed := strings.Contains(report, "\nfailed "); failed != harmed {
+	// Without a record, the Gateway may have been made by hand for a single Service.
+	if failed := strings.Contains(report, "\nfailed "); failed != harmed && (failed || s.isRecorded()) {
 		s.t.Fatalf("%sstatus fails = %t, want %t", s.log, failed, harmed)
 	}
 	for _, name := range strays {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -177,14 +178,17 @@ func TestStatusChecksPolicies(t *testing.T) {
 		{"missing Service", target("Service", "carts"), read, "policy=failed"},
 		{"missing Gateway", target("Gateway", "gone"), read, "policy=failed"},
 		{"pods admit the waypoint", admit("ALLOW", "waypoint"), read, ""},
-		{"pods deny the waypoint", admit("ALLOW", "other"), read, "policy=failed policy=failed"},
+		{"pods deny the waypoint", admit("ALLOW", "other"), read, "policy=failed"},
 	} {
 		loaded, err := readLoadedPolicies(func(string) ([]byte, error) { return []byte(c.dump), nil })
 		if err != nil {
 			t.Fatal(err)
 		}
 		r := &StatusReport{Namespace: "shop", Gateway: "waypoint"}
-		r.checkPolicies(shopNamespaceState(t, "waypoint", c.policy), []*proxyStatus{{ready: true, policies: loaded}})
+		sn := shopNamespaceState(t, "waypoint", c.policy)
+		// That Service reaches the pods of cart without its policy.
+		sn.Services = slices.DeleteFunc(sn.Services, func(s kubeObject) bool { return s.Metadata.Name == "all" })
+		r.checkPolicies(sn, []*proxyStatus{{ready: true, policies: loaded}})
 		if got := formatFailuresAndWarnings(t, r); got != c.want {
 			t.Errorf("%s: failures and warnings = %q, want %q\n%+v", c.name, got, c.want, r.Checks)
 		}

@@ -108,7 +108,7 @@ func (r *StatusReport) checkEnvoyFilterVersions(sn *Snapshot, proxies []*proxySt
 				c.Filter, state, c.Expression, p.istioVersion)
 			if c.Differs(sn.istio.Version, p.istioVersion) && !slices.Contains(reported, message) {
 				reported = append(reported, message)
-				r.addCheck("policy", result, message, "Change the expression, or report istiod's version: "+pin(envoy))
+				r.addCheck("policy", result, message, "Change the expression, or report istiod's version, which restarts the waypoint: "+pin(envoy))
 			}
 		}
 	}

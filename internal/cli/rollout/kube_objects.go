@@ -30,6 +30,9 @@ const (
 	previousWaypointAnnotation = "gowaypoint.io/waypoint-before"
 )
 
+// hbonePort is the port of a waypoint's listener.
+const hbonePort = 15008
+
 // A kubeObject holds the fields that this package reads from Kubernetes objects
 // of any kind.
 type kubeObject struct {
@@ -41,6 +44,7 @@ type kubeObject struct {
 		Labels            map[string]string     `json:"labels"`
 		Annotations       map[string]string     `json:"annotations"`
 		Owners            []ownerReference      `json:"ownerReferences"`
+		CreationTimestamp string                `json:"creationTimestamp"`
 		DeletionTimestamp string                `json:"deletionTimestamp"`
 		ManagedFields     kubectl.ManagedFields `json:"managedFields"`
 	} `json:"metadata"`
@@ -108,6 +112,16 @@ func (o *kubeObject) allows(namespace *kubeObject) bool {
 func (o *kubeObject) isDryRun() bool {
 	dry, _ := strconv.ParseBool(o.Metadata.Annotations[istio.DryRun]) // an invalid value means false
 	return dry
+}
+
+// isAllowPolicy reports whether o is an AuthorizationPolicy with the action ALLOW.
+func isAllowPolicy(o kubeObject) bool {
+	return o.Kind == "AuthorizationPolicy" && cmp.Or(stringAt(o.spec, "action"), "ALLOW") == "ALLOW"
+}
+
+// isJobPod reports whether o is a pod of a Job.
+func (o *kubeObject) isJobPod() bool {
+	return o.Kind == "Pod" && len(o.Metadata.Owners) > 0 && o.Metadata.Owners[0].Kind == "Job"
 }
 
 // takes reports whether the Gateway o handles "service" or "workload" traffic.

@@ -19,7 +19,7 @@ func (sn *Snapshot) retargetPolicies(
 	for _, moved := range objects {
 		old := sn.effectiveWaypoint(moved)
 		if old == newWaypoint {
-			old = sn.previousWaypoint(moved) // a sync may have removed the targets since
+			old = sn.movedFrom(moved) // a sync may have removed the targets since
 		}
 		if old == (waypointRef{}) || sn.isMeantToDiffer(moved, newWaypoint) {
 			continue
@@ -46,11 +46,7 @@ func (sn *Snapshot) retargetPolicies(
 			sn.hasEquivalentAt(&p, newWaypoint.name) {
 			continue
 		}
-		refs := append(p.targetRefs(), targetRef{
-			Group: "gateway.networking.k8s.io",
-			Kind:  "Gateway",
-			Name:  newWaypoint.name,
-		})
+		refs := append(p.targetRefs(), gatewayTarget(newWaypoint.name))
 		if len(refs) > maxTargetRefs {
 			return nil, nil, fmt.Errorf("%s %s must also target Gateway %s, but already has Istio's maximum of %d targetRefs: "+
 				"create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name,

@@ -295,5 +295,5 @@ func (s *scenario) plan(args []string) (commands, outcome string) {
 	if len(m.undo) > 0 {
 		commands += fmt.Sprintf("watch: %v from %v, pods: %v\n", m.services, m.from, m.pods)
 	}
-	return commands, formatList("note", notes) + formatEffects(&e)
+	return commands, formatList("note", slices.Concat(RestartNotes(steps), notes)) + formatEffects(&e)
 }

@@ -35,6 +35,8 @@ type StatusCheck struct {
 	Hint string `json:"hint,omitempty"`
 	// NotChecked is true for a Warning about a check that could not run.
 	NotChecked bool `json:"notChecked,omitempty"`
+
+	id failureID
 }
 
 // A StatusReport is the result of [Status]. Scripts rely on its JSON keys.
@@ -59,6 +61,10 @@ type StatusReport struct {
 
 	proxies []*proxyStatus
 	kubectl kubectl.Command // for the hints, which must select the same cluster
+	// isPrediction is true if the report is about the result of a plan. It then
+	// omits what depends on istiod or on running pods, and hints that need a plan.
+	isPrediction bool
+	forecasts    map[repair]*repairForecast
 }
 
 func (r *StatusReport) addPassedCheck(name, message string) { r.addCheck(name, Passed, message, "") }
@@ -314,7 +320,7 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	case annotated != "" && annotated != image && image == w.defaultImage && d.isRolledOut():
 		r.addCheck("image", Warning,
 			fmt.Sprintf("%s overrides the Gateway's image %s, which would return without it", w.defaultImageSource, annotated),
-			"Run: "+r.kubectl.CommandLine(g.command("annotate", proxyImageAnnotation+"-")...))
+			"Removing the annotation restarts the waypoint. Run: "+r.kubectl.CommandLine(g.command("annotate", proxyImageAnnotation+"-")...))
 	case !g.isManualGateway() && image != w.defaultImage && !d.usesImage(annotated) &&
 		(annotated != "" || g.Spec.Infrastructure == nil):
 		hint := "If this persists, check istiod's log, and that neither the class's default ConfigMap nor the Gateway's parametersRef sets an image."

@@ -47,38 +47,63 @@ func (c *policyChecker) checkStray(
 	if labeled {
 		claim += ", because it has the label " + useWaypointLabel + "=" + label
 	}
+	if sn.choosesWaypoint(o) {
+		r.addPassedCheck("account", claim)
+		return
+	}
+	hint := c.strayHint(o, w, account, m)
+	if labeled || !sn.mustUseWaypoint(o, w, m) {
+		r.addCheck("account", Warning, claim, hint)
+		return
+	}
+	harm, err := c.harmOfStray(o, models)
+	switch {
+	case harm != "":
+		r.addCheck("account", Failed, claim+": "+harm, hint)
+		r.identifyLastCheck(failureID{problem: outsideWaypoint, object: o.destination()})
+	case err != nil:
+		r.addNotChecked("account", claim+", which may matter", err)
+		r.Checks[len(r.Checks)-1].Hint = hint
+	default:
+		r.addCheck("account", Warning, claim, hint)
+	}
+}
+
+// strayHint returns the advice for the Service or pod o, which does not use the
+// waypoint w of its account.
+func (c *policyChecker) strayHint(o *kubeObject, w waypointRef, account string, m *membership) string {
+	sn, r := c.cluster, c.report
+	if o.isJobPod() {
+		return r.jobHint(sn, o, w)
+	}
 	trafficType := ""
 	if o.isHeadless() {
 		trafficType = "all"
 	}
-	hint := "Run: " + sn.repairCommand(w, account, trafficType)
-	if m.percent == 0 {
-		hint = "This is expected after a rollback. Otherwise, run: " + sn.repairCommand(w, account, trafficType)
+	lead := "Run"
+	switch {
+	case m.percent == 0:
+		lead = "This is expected after a rollback. Otherwise, run"
+	case !sn.isKnownAccountWaypoint(w):
+		lead = "Only the Gateway's name suggests that it is for the whole account. If it is, run"
 	}
-	isJob := o.Kind == "Pod" && len(o.Metadata.Owners) > 0 && o.Metadata.Owners[0].Kind == "Job"
-	if isJob { // its pod template is immutable
-		hint = "Add the label to the pod template in the Job's manifest, and run: " + sn.kubectl.CommandLine(
-			"label", "pods", "-n", w.namespace, "-l", "job-name="+o.Metadata.Owners[0].Name, "--overwrite", useWaypointLabel+"="+w.name)
+	return r.repairHint(sn, lead, w, account, trafficType, o)
+}
+
+// mustUseWaypoint reports whether status fails if the stray o harms a client by
+// not using the waypoint w. Otherwise, o may have been left out on purpose.
+func (sn *Snapshot) mustUseWaypoint(o *kubeObject, w waypointRef, m *membership) bool {
+	if !sn.isKnownAccountWaypoint(w) {
+		return false
+	}
+	if o.Kind == "Service" {
+		return m.percent == 100 || !sn.isCompanion(o)
 	}
 	// "waypoint canary" moves the pods only at 100%.
-	isHeldBack := m.percent%100 != 0 || (m.percent == 0 && slices.ContainsFunc(m.services, (*kubeObject).isRolledBack))
-	awaitsCanary := o.Kind == "Pod" && isHeldBack &&
-		!slices.ContainsFunc(m.pods, func(p *kubeObject) bool { return p.isLabeledFor(w) })
-	switch {
-	case sn.choosesWaypoint(o):
-		r.addPassedCheck("account", claim)
-	case labeled, awaitsCanary, isJob && !sn.servesRequests(o), m.percent < 100 && sn.isCompanion(o):
-		r.addCheck("account", Warning, claim, hint)
-	default:
-		if harm, err := c.harmOfStray(o, models); harm != "" {
-			r.addCheck("account", Failed, claim+": "+harm, hint)
-		} else if err != nil {
-			r.addNotChecked("account", claim+", which may matter", err)
-			r.Checks[len(r.Checks)-1].Hint = hint
-		} else {
-			r.addCheck("account", Warning, claim, hint)
-		}
-	}
+	isRolledBack := m.percent == 0 && slices.ContainsFunc(m.services, (*kubeObject).isRolledBack)
+	anyPodMoved := slices.ContainsFunc(m.pods, func(p *kubeObject) bool { return p.isLabeledFor(w) })
+	awaitsCanary := (isSplit(m.percent) || isRolledBack) && !anyPodMoved
+	return !awaitsCanary && sn.servesRequests(o)
 }
 
 // servesRequests reports whether the pod p declares a port or has a Service.
@@ -126,7 +151,7 @@ func (c *policyChecker) harmOfStray(o *kubeObject, models func() ([2]*manifest.S
 		// Pods that deny the waypoint itself are a reason to roll back.
 		options := pathOptions(intended, d, change.ExampleRequest.IsTCPConnection)
 		there, _ := evaluate(policydiff.PolicyRevision{Manifests: intended, Options: options}, &change.ExampleRequest)
-		return change.ChangeInPermissiveness() > 0 && there.deniedIdentity == ""
+		return allowsMore(change) && there.deniedIdentity == ""
 	}
 	change, err := findChange(intended, actual, d, policydiff.TrafficTo(d, intended, actual), evades)
 	if change != nil {

@@ -1,0 +1,175 @@
+package rollout
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+)
+
+// This file decides whether a plan may allow a request that is denied today. It
+// may not, unless an accident is the only reason for the denial:
+//
+//   - The destination is cut off: its pods require a waypoint that it does not
+//     use, so that no client can reach it.
+//   - A policy that followed the destination to its waypoint has lost that
+//     Gateway from its targets.
+//
+// The baseline of a destination is today's cluster without these accidents. A
+// plan never allows a request that the baseline denies.
+
+// standInWaypoint names the waypoint that enforces a Service's own policies in
+// its baseline, if the Service has none.
+const standInWaypoint = "gowaypoint-baseline"
+
+// mayAllow reports whether the plan may allow a request that is denied today.
+func (c *comparison) mayAllow(t *transition) bool {
+	key := comparedPair{t.destination, t.before, t.after}
+	allowed, known := c.withinBaseline[key]
+	if !known {
+		allowed = c.staysWithinBaseline(t)
+		c.withinBaseline[key] = allowed
+	}
+	return allowed
+}
+
+// staysWithinBaseline reports whether the destination of t has had an accident,
+// and the plan allows no more than its baseline. It returns false in doubt.
+func (c *comparison) staysWithinBaseline(t *transition) bool {
+	sn, d := c.cluster, t.destination
+	members := sn.objectsOf(d)
+	if len(members) == 0 || t.to.waypoint == (waypointRef{}) {
+		return false
+	}
+	o := members[0]
+	var lost []kubeObject
+	if t.from.waypoint == c.waypoint {
+		lost = sn.lostPolicies(o, c.waypoint)
+	}
+	reconnects := c.reconnects(t, o)
+	if len(lost) == 0 && !reconnects {
+		return false
+	}
+
+	s := maps.Clone(c.today)
+	for i := range lost {
+		s.addTarget(&lost[i], gatewayTarget(c.waypoint.name))
+	}
+	waypoint := t.from.waypoint
+	if reconnects {
+		s.removePodPolicies()
+	}
+	if waypoint == (waypointRef{}) {
+		// The policies of a deleted waypoint still show what its users need.
+		waypoint = cmp.Or(sn.deletedWaypointOf(o), waypointRef{d.Namespace, standInWaypoint})
+		s.addWaypoint(waypoint)
+	}
+	for _, member := range slices.Concat(members, sn.podsOf(o)) {
+		s.pinWaypoint(member, waypoint)
+	}
+	baseline, err := c.model(sn.view(s, c.waypoint, true))
+	if err != nil {
+		return false
+	}
+	change, err := findChange(baseline, t.after, d, policydiff.TrafficTo(d, baseline, t.after), allowsMore)
+	return change == nil && err == nil
+}
+
+// reconnects reports whether the Service or pod o is cut off today, and the plan
+// takes it to its account's waypoint, or away from one that does not work.
+func (c *comparison) reconnects(t *transition, o *kubeObject) bool {
+	sn, d := c.cluster, t.destination
+	isRollback := t.from.waypoint == c.waypoint && t.to.waypoint != c.waypoint
+	joins := c.repairs.joining[d] && t.from.waypoint != c.waypoint
+	deleted := sn.deletedWaypointOf(o)
+	isRepair := isRollback || joins || deleted != waypointRef{}
+	if !isRepair || !isUnreachable(t.before, d) {
+		return false
+	}
+	returns := isRollback || t.to.waypoint == deleted
+	if !returns && sn.lacksPolicyOfSibling(o) {
+		return false // o would become a way around that policy
+	}
+	// Behind a waypoint, the pods cannot tell one client from another.
+	return t.from.waypoint != waypointRef{} || c.admitsOnlyWaypoints(t, o)
+}
+
+// admitsOnlyWaypoints reports whether the pods behind o, which has no waypoint,
+// deny every client that is not a waypoint.
+func (c *comparison) admitsOnlyWaypoints(t *transition, o *kubeObject) bool {
+	waypoints := []any{identityOf(t.after, t.to.waypoint)}
+	for _, g := range t.before.Mesh.Gateways {
+		if g.IsWaypoint() {
+			waypoints = append(waypoints, identityOf(t.before, waypointRef{g.Namespace, g.Name}))
+		}
+	}
+	if deleted := c.cluster.deletedWaypointOf(o); deleted != (waypointRef{}) {
+		waypoints = append(waypoints, identityOf(t.before, deleted))
+	}
+	// If denying the other clients changes nothing, they were denied already.
+	others := jsonObject{"from": []any{jsonObject{"source": jsonObject{"notPrincipals": waypoints}}}}
+	s := maps.Clone(c.today)
+	s.putPolicy(o.namespace(), "gowaypoint-baseline", jsonObject{"action": "DENY", "rules": []any{others}})
+	locked, err := c.model(c.cluster.view(s, c.waypoint, true))
+	if err != nil {
+		return false
+	}
+	d := t.destination
+	change, err := findChange(locked, t.before, d, policydiff.TrafficTo(d, locked, t.before), allowsMore)
+	return change == nil && err == nil
+}
+
+// lostPolicies returns the policies that followed the Service or pod o to the
+// waypoint w, and that no longer target w.
+func (sn *Snapshot) lostPolicies(o *kubeObject, w waypointRef) []kubeObject {
+	origin := sn.effectiveWaypoint(o) // if w is a canary
+	if origin == w {
+		origin = sn.movedFrom(o)
+		if !sn.isKnownMove(o) {
+			return nil
+		}
+	}
+	g := sn.findGateway(w.name)
+	if g == nil || origin.namespace != w.namespace {
+		return nil
+	}
+	// An ALLOW policy of its own shows that w is meant to admit other requests.
+	if slices.ContainsFunc(sn.onlyAt(w.name, origin.name), isAllowPolicy) {
+		return nil
+	}
+	// A policy that is newer than w was written without it. The timestamps are in
+	// UTC, so they sort as text.
+	return slices.DeleteFunc(sn.onlyAt(origin.name, w.name), func(p kubeObject) bool {
+		return p.Metadata.CreationTimestamp > g.Metadata.CreationTimestamp
+	})
+}
+
+// deletedWaypointOf returns the waypoint that o is labeled to use if that does
+// not exist, and otherwise the zero value.
+func (sn *Snapshot) deletedWaypointOf(o *kubeObject) waypointRef {
+	w := sn.effectiveWaypoint(o)
+	if _, missing := sn.gateway(w); !missing {
+		return waypointRef{}
+	}
+	return w
+}
+
+// objectsOf returns the Service d, or the live pods of the workload d. It returns
+// nil for a destination in another namespace.
+func (sn *Snapshot) objectsOf(d istio.Object) (objects []*kubeObject) {
+	for _, o := range slices.Concat(sn.Services, sn.Pods) {
+		if o.destination() == d && o.isLive() {
+			objects = append(objects, &o)
+		}
+	}
+	return objects
+}
+
+// A comparedPair is a destination in two models.
+type comparedPair struct {
+	destination   istio.Object
+	before, after *manifest.Set
+}

@@ -1,0 +1,104 @@
+package rollout
+
+import "maps"
+
+// This file edits a copy of the cluster, in order to ask what would happen.
+
+// gatewayTarget returns the entry of targetRefs for the named Gateway.
+func gatewayTarget(name string) targetRef {
+	return targetRef{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: name}
+}
+
+// objectsAfter returns the objects of sn as steps would leave them.
+func (sn *Snapshot) objectsAfter(steps []KubectlStep) objectSet {
+	s := sn.objects()
+	for i := range steps {
+		s.apply(&steps[i])
+	}
+	return s
+}
+
+// useWaypoint sends the traffic of the Service or pod o to the waypoint w.
+func (s objectSet) useWaypoint(o *kubeObject, w waypointRef) {
+	s.apply(new(newSetLabelsStep(o, jsonObject{useWaypointLabel: w.name})))
+	if g := s.object(objectKey("Gateway", w.namespace, w.name)); o.Kind == "Pod" && !g.takes("workload") {
+		s.apply(new(newSetLabelsStep(g, jsonObject{waypointForLabel: "all"})))
+	}
+}
+
+// pinWaypoint makes w, which may be in another namespace, the only waypoint that
+// the labels of the Service or pod o name.
+func (s objectSet) pinWaypoint(o *kubeObject, w waypointRef) {
+	step := newSetLabelsStep(o, jsonObject{
+		useWaypointLabel:       w.name,
+		waypointNamespaceLabel: w.namespace,
+		canaryLabel:            nil,
+	})
+	s.apply(&step)
+}
+
+// withoutWaypoints returns a copy of s in which nothing uses a waypoint.
+func (s objectSet) withoutWaypoints() objectSet {
+	out := maps.Clone(s)
+	for key, object := range s {
+		switch object["kind"] {
+		case "Namespace", "Service", "ServiceEntry", "Pod":
+			out[key] = mergePatch(object, jsonObject{"metadata": jsonObject{"labels": jsonObject{useWaypointLabel: nil}}})
+		}
+	}
+	return out
+}
+
+// addWaypoint adds a Gateway that handles all traffic of all namespaces.
+func (s objectSet) addWaypoint(w waypointRef) {
+	listener := jsonObject{
+		"name":          "mesh",
+		"port":          hbonePort,
+		"protocol":      "HBONE",
+		"allowedRoutes": jsonObject{"namespaces": jsonObject{"from": "All"}},
+	}
+	s[objectKey("Gateway", w.namespace, w.name)] = jsonObject{
+		"apiVersion": "gateway.networking.k8s.io/v1",
+		"kind":       "Gateway",
+		"metadata":   jsonObject{"name": w.name, "namespace": w.namespace, "labels": jsonObject{waypointForLabel: "all"}},
+		"spec":       jsonObject{"gatewayClassName": waypointClass, "listeners": []any{listener}},
+	}
+}
+
+// addPolicy adds an AuthorizationPolicy for the waypoint w to s.
+func (s objectSet) addPolicy(w waypointRef, spec jsonObject) {
+	spec["targetRefs"] = []targetRef{gatewayTarget(w.name)}
+	s.putPolicy(w.namespace, "gowaypoint-status."+w.name, spec)
+}
+
+// putPolicy adds an AuthorizationPolicy to s, or replaces it.
+func (s objectSet) putPolicy(namespace, name string, spec jsonObject) {
+	s[objectKey("AuthorizationPolicy", namespace, name)] = jsonObject{
+		"apiVersion": "security.istio.io/v1",
+		"kind":       "AuthorizationPolicy",
+		"metadata":   jsonObject{"name": name, "namespace": namespace},
+		"spec":       spec,
+	}
+}
+
+// addTarget adds a target to the policy or extension p.
+func (s objectSet) addTarget(p *kubeObject, target targetRef) {
+	s.setTargets(p, append(p.targetRefs(), target))
+}
+
+// setTargets replaces the targets of the policy or extension p. It removes p if
+// there are none, because p would then apply to its whole namespace.
+func (s objectSet) setTargets(p *kubeObject, targets []targetRef) {
+	if len(targets) == 0 {
+		delete(s, p.key())
+		return
+	}
+	s[p.key()] = mergePatch(p.decode(), jsonObject{"spec": jsonObject{"targetRef": nil, "targetRefs": targets}})
+}
+
+// removePodPolicies removes the AuthorizationPolicies that the pods enforce.
+func (s objectSet) removePodPolicies() {
+	maps.DeleteFunc(s, func(key string, o jsonObject) bool {
+		return o["kind"] == "AuthorizationPolicy" && len(s.object(key).targetRefs()) == 0
+	})
+}

@@ -1,0 +1,61 @@
+package rollout
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+)
+
+// RestartNotes returns a note for each running waypoint whose pods istiod will
+// replace because of steps.
+func RestartNotes(steps []KubectlStep) (notes []string) {
+	for i := range steps {
+		g := steps[i].target
+		if g == nil || g.Kind != "Gateway" || g.isManualGateway() || steps[i].patch == nil {
+			continue
+		}
+		if edited := steps[i].editedTarget(); edited != nil && edited.podInputs() != g.podInputs() {
+			w := waypointRef{g.namespace(), g.Metadata.Name}
+			addOnce(&notes, "waypoint %s will restart because its Gateway changes, which resets its streams and TCP sessions after the drain time", w)
+		}
+	}
+	return notes
+}
+
+// editedTarget returns the target of s after the step, or nil if s deletes it.
+func (s *KubectlStep) editedTarget() *kubeObject {
+	if s.patch.mergePatch == nil {
+		return nil
+	}
+	edited := s.target.decode()
+	var lastApplied jsonObject
+	err := json.Unmarshal([]byte(s.target.Metadata.Annotations[lastAppliedAnnotation]), &lastApplied)
+	if err == nil && s.StdinManifest != "" {
+		// "kubectl apply" removes what only the previous manifest had.
+		for _, field := range []string{"labels", "annotations"} {
+			for name := range objectAt(lastApplied, "metadata", field) {
+				delete(objectAt(edited, "metadata", field), name)
+			}
+		}
+	}
+	return newKubeObject(mergePatch(edited, s.patch.mergePatch))
+}
+
+// podInputs is what istiod copies from a Gateway to its pod template.
+type podInputs struct {
+	image, revision string
+	// These are formatted, so that they can be compared.
+	parameters, labels, annotations string
+}
+
+func (o *kubeObject) podInputs() podInputs {
+	annotations := maps.Clone(o.podSettings().PodAnnotations())
+	delete(annotations, lastAppliedAnnotation)
+	return podInputs{
+		image:       o.Metadata.Annotations[proxyImageAnnotation],
+		revision:    o.Metadata.Labels[revisionLabel],
+		parameters:  encodeJSON(lookupPath(o.Spec.Infrastructure, "parametersRef")),
+		labels:      fmt.Sprint(o.podLabels()),
+		annotations: fmt.Sprint(annotations),
+	}
+}
