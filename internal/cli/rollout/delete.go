@@ -139,7 +139,7 @@ func (sn *Snapshot) detachFromWaypointSteps(
 		}
 	}
 	if len(labels) > 0 {
-		if o.Metadata.Annotations[movedAnnotation] == "true" {
+		if o.Metadata.Annotations[movedAnnotation] == movedByCommand {
 			annotations[movedAnnotation] = nil
 		}
 		steps = append(steps, newSetLabelsStep(o, labels))

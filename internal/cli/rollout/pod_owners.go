@@ -78,13 +78,16 @@ func (sn *Snapshot) detachPods(
 	var selectors []string
 	candidates := sn.membersOf(w, account).labeled
 	var unread []string
-	if g := sn.findGateway(w.name); w.namespace != sn.namespaceName() || g == nil || g.takes("workload") {
+	mayHandlePods := !sn.hasGateway(w) || sn.findGateway(w.name).takes("workload")
+	if mayHandlePods {
 		var templates []*kubeObject
 		templates, unread = sn.templatesWithoutPods()
 		candidates = append(candidates, templates...)
 	}
 	for _, p := range candidates {
-		if p.Kind != "Pod" || !p.isLabeledFor(w) || p.isFinished() || (account != "" && p.serviceAccount() != account) {
+		usesWaypoint := p.Kind == "Pod" && p.isLabeledFor(w) && !p.isFinished()
+		isSelected := account == "" || p.serviceAccount() == account
+		if !usesWaypoint || !isSelected {
 			continue
 		}
 		pods = append(pods, p)
@@ -135,7 +138,8 @@ func (sn *Snapshot) templatesWithoutPods() (pods []*kubeObject, notes []string) 
 		p.Metadata.Owners = []ownerReference{{APIVersion: c.APIVersion, Kind: c.Kind, Name: c.Metadata.Name}}
 		if !c.isGatewayService() && !slices.ContainsFunc(sn.Pods, func(other kubeObject) bool {
 			name := other.destination().Name
-			isOwned := name == c.Metadata.Name || (c.Kind == "CronJob" && strings.HasPrefix(name, c.Metadata.Name+"-"))
+			isScheduledJob := c.Kind == "CronJob" && strings.HasPrefix(name, c.Metadata.Name+"-")
+			isOwned := name == c.Metadata.Name || isScheduledJob
 			return isOwned && !other.isFinished()
 		}) {
 			pods = append(pods, p)

@@ -310,6 +310,9 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	d, annotated := w.deployment, g.Metadata.Annotations[proxyImageAnnotation]
 	image := d.Spec.Template.Image()
 	misplaced := stringAt(g.Spec.Infrastructure, "annotations", proxyImageAnnotation)
+	isOverriddenByDefault := annotated != "" && annotated != image && image == w.defaultImage
+	isUnrequested := image != w.defaultImage && !d.usesImage(annotated)
+	parametersMaySetImage := annotated == "" && g.Spec.Infrastructure != nil
 	switch {
 	case !g.isManualGateway() && annotated == "" && misplaced != "" && misplaced != image:
 		r.addCheck("image", Failed, fmt.Sprintf("the Gateway requests %s in spec.infrastructure, where istiod ignores it, and the Deployment has image %s",
@@ -317,12 +320,11 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	case g.isManualGateway() && annotated != "" && annotated != image:
 		r.addCheck("image", Warning, "the Gateway's "+proxyImageAnnotation+" annotation has no effect",
 			"istiod does not manage this Deployment. Set the image in the Helm values.")
-	case annotated != "" && annotated != image && image == w.defaultImage && d.isRolledOut():
+	case isOverriddenByDefault && d.isRolledOut():
 		r.addCheck("image", Warning,
 			fmt.Sprintf("%s overrides the Gateway's image %s, which would return without it", w.defaultImageSource, annotated),
 			"Removing the annotation restarts the waypoint. Run: "+r.kubectl.CommandLine(g.command("annotate", proxyImageAnnotation+"-")...))
-	case !g.isManualGateway() && image != w.defaultImage && !d.usesImage(annotated) &&
-		(annotated != "" || g.Spec.Infrastructure == nil):
+	case !g.isManualGateway() && isUnrequested && !parametersMaySetImage:
 		hint := "If this persists, check istiod's log, and that neither the class's default ConfigMap nor the Gateway's parametersRef sets an image."
 		if annotated != "" && !strings.Contains(annotated, "/") {
 			hint = "Istio ignores an image name without a slash. Add the registry or repository."

@@ -24,7 +24,8 @@ func (c *policyChecker) checkAccounts() {
 			models := sync.OnceValues(func() ([2]*manifest.Set, error) { return c.strayModels(m.strays, w) })
 			seen := map[istio.Object]bool{}
 			for _, o := range slices.Concat(m.strays, m.optedOut) {
-				if d := o.destination(); !seen[d] && (w == here || (m.percent > 0 && sn.effectiveWaypoint(o) == here)) {
+				isLeftHere := m.percent > 0 && sn.effectiveWaypoint(o) == here
+				if d := o.destination(); !seen[d] && (w == here || isLeftHere) {
 					seen[d] = true
 					c.checkStray(o, w, account, &m, models)
 				}
@@ -39,7 +40,9 @@ func (c *policyChecker) checkStray(
 ) {
 	sn, r := c.cluster, c.report
 	g := sn.findGateway(w.name)
-	if !g.takes(o.trafficType()) || (g.isManualGateway() && (o.Kind == "Pod" || o.isHeadless())) {
+	usesPodIPs := o.Kind == "Pod" || o.isHeadless()
+	cannotBeMoved := usesPodIPs && g.isManualGateway()
+	if !g.takes(o.trafficType()) || cannotBeMoved {
 		return
 	}
 	claim := fmt.Sprintf("%s of service account %s does not use waypoint %s", o.destination(), account, w)

@@ -72,7 +72,7 @@ func (p *waypointCutoverPlan) addStepsForService(
 		if !shared {
 			prepare(newWaypoint)
 		}
-		if percent%100 == 0 {
+		if !isSplit(percent) {
 			record(&p.shiftCommands, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
