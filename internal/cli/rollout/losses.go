@@ -57,10 +57,37 @@ func (c *comparison) addLoss(affectsResponses bool, what string, m relocation, f
 	addOnce(&c.Fixes, "%s", fix)
 }
 
-// originatesTLS reports whether the DestinationRule o has TLS settings of its own.
-func (o *kubeObject) originatesTLS() bool { return tlsMode().MatchString(o.specJSON()) }
+// originatesTLS reports whether the DestinationRule o has TLS settings of its own,
+// for any subset or port.
+func (o *kubeObject) originatesTLS() bool {
+	policies := []any{lookupPath(o.spec, "trafficPolicy")}
+	for _, subset := range listAt(o.spec, "subsets") {
+		policies = append(policies, lookupPath(subset, "trafficPolicy"))
+	}
+	originates := func(settings any) bool {
+		mode := stringAt(settings, "tls", "mode")
+		return mode == "SIMPLE" || mode == "MUTUAL"
+	}
+	return slices.ContainsFunc(policies, func(policy any) bool {
+		return originates(policy) || slices.ContainsFunc(listAt(policy, "portLevelSettings"), originates)
+	})
+}
 
-var tlsMode = lazyregexp.New(`"mode":"(SIMPLE|MUTUAL)"`)
+// providerNames returns the extension providers that the CUSTOM policy or the
+// Telemetry o refers to.
+func (o *kubeObject) providerNames() (names []string) {
+	if name := stringAt(o.spec, "provider", "name"); name != "" {
+		names = append(names, name)
+	}
+	for _, signal := range []string{"tracing", "metrics", "accessLogging"} {
+		for _, settings := range listAt(o.spec, signal) {
+			for _, provider := range listAt(settings, "providers") {
+				names = append(names, stringAt(provider, "name"))
+			}
+		}
+	}
+	return names
+}
 
 func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
 	had := c.cluster.in(m.from.namespace).proxySettings(old)
@@ -154,13 +181,13 @@ func (sn *Snapshot) calledServers(m relocation) map[istio.Object]kubeObject {
 	providers, _ := sn.meshConfig(nil)["extensionProviders"].([]any)
 	servers := map[istio.Object]kubeObject{}
 	for _, o := range sn.extensionsFor(m) {
+		// An EnvoyFilter or a plugin's configuration can name a host in any field.
 		text := ""
 		if o.Kind != "AuthorizationPolicy" && o.Kind != "RequestAuthentication" { // istiod fetches the keys
 			text = o.specJSON()
 		}
 		for _, p := range providers {
-			name := stringAt(p, "name")
-			if !o.isDryRun() && strings.Contains(o.specJSON(), `{"name":`+encodeJSON(name)+`}`) {
+			if !o.isDryRun() && slices.Contains(o.providerNames(), stringAt(p, "name")) {
 				text += encodeJSON(p)
 			}
 		}

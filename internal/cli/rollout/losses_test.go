@@ -228,3 +228,20 @@ func TestStatusChecksOtherKinds(t *testing.T) {
 		expectLine(t, c.name+": warnings", warnings, c.warning)
 	}
 }
+
+func TestOriginatesTLS(t *testing.T) {
+	const simple = `"tls":{"mode":"SIMPLE"}`
+	for spec, want := range map[string]bool{
+		`"trafficPolicy":{` + simple + `}`:                                       true,
+		`"trafficPolicy":{"portLevelSettings":[{"tls":{"mode":"MUTUAL"}}]}`:      true,
+		`"subsets":[{"trafficPolicy":{` + simple + `}}]`:                         true,
+		`"subsets":[{"trafficPolicy":{"portLevelSettings":[{` + simple + `}]}}]`: true,
+		`"trafficPolicy":{"tls":{"mode":"ISTIO_MUTUAL"}}`:                        false,
+		`"subsets":[{"labels":{"mode":"SIMPLE"}}]`:                               false,
+	} {
+		rule := parseState(t, objectJSON(networking, "DestinationRule", "d", spec)).trafficRules[0]
+		if got := rule.originatesTLS(); got != want {
+			t.Errorf("originatesTLS() = %t for %s, want %t", got, spec, want)
+		}
+	}
+}
