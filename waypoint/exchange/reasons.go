@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/failurereason"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -146,7 +147,7 @@ var (
 	endReasonMissingHost = newEndReason(400, "", "missing_host_header", "", failures.BadRequest,
 		"the Host header is missing", 0, 0)
 	endReasonBadAuthority = newEndReason(400, "DPE", "invalid_authority", "", failures.BadRequest,
-		"the authority is not a valid host[:port]", 0, 0)
+		failurereason.InvalidAuthority, 0, 0)
 	endReasonMissingPath = newEndReason(404, "", "missing_path_rejected", "", failures.BadRequest,
 		"the path is missing", 0, 0)
 	endReasonQueryWithoutType = newEndReason(400, "", "query_missing_content_type", "", failures.BadRequest,

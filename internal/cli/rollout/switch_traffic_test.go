@@ -3,8 +3,6 @@ package rollout
 import (
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -229,21 +227,5 @@ func TestDenialBetweenSamplesIsRecent(t *testing.T) {
 	change.before[1].earlier = denial.tallies()
 	if _, doubts, _ := change.summarize(); len(doubts) != 1 {
 		t.Errorf("recent denial: doubted %q, want one doubt", doubts)
-	}
-}
-
-// TestToleratedReasonsExist fails if the codec rewords a reason that the rule uses.
-func TestToleratedReasonsExist(t *testing.T) {
-	var source strings.Builder
-	codecs := testutil.Must(filepath.Glob("../../../waypoint/wire/h[12]/*.go"))
-	for _, file := range append(codecs, "../../../waypoint/exchange/reasons.go") {
-		if !strings.HasSuffix(file, "_test.go") {
-			source.Write(testutil.Must(os.ReadFile(file)))
-		}
-	}
-	for _, reason := range toleratedByEnvoy {
-		if !strings.Contains(source.String(), reason) {
-			t.Errorf("the proxy has no reason with %q", reason)
-		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/failurereason"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -91,7 +92,7 @@ func (se *session) actionForError(err error, bodyLost bool) filter.Action {
 // processor.
 func (se *session) recordFailOpen(x *filter.Exchange) {
 	if err := se.failedOpen.Load(); err != nil {
-		x.RecordFailOpen(failures.FilterFailed, "the external processor "+se.clusterName()+" failed: "+(*err).Error())
+		x.RecordFailOpen(failures.FilterFailed, failurereason.ExternalProcessor+se.clusterName()+" failed: "+(*err).Error())
 	}
 }
 

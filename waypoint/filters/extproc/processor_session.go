@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/failurereason"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
@@ -547,7 +548,7 @@ func (se *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	r := &filter.Reply{
 		Status: se.parentFilter.errorStatus,
 		Cause:  failures.FilterFailed,
-		Reason: "the external processor " + se.clusterName() + " failed: " + err.Error(),
+		Reason: failurereason.ExternalProcessor + se.clusterName() + " failed: " + err.Error(),
 	}
 	var statusErr *rpc.StatusError
 	switch {
@@ -588,7 +589,7 @@ func (se *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply 
 		Status:  int(r.GetStatus().GetCode()),
 		Body:    string(r.GetBody()),
 		Details: sanitizeResponseCodeDetails(r.GetDetails()),
-		Reason:  "the external processor sent an immediate response",
+		Reason:  failurereason.ExternalProcessor + "sent an immediate response",
 	}
 	if out.Status < 200 || out.Status > 599 {
 		out.Status = 200

@@ -1,6 +1,9 @@
 package h1
 
-import "github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+import (
+	"github.com/gowaypoint/gowaypoint/internal/failurereason"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+)
 
 // A chunkDecoder incrementally decodes the chunked transfer coding (RFC 9112,
 // 7.1). It is a plain value, so a copy can be used to look ahead.
@@ -70,7 +73,7 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 				d.sizeDigitCount++
 			}
 			if d.sizeDigitCount > 15 { // a 16th digit could overflow int64
-				return badRequest("a chunk size is too long")
+				return badRequest(failurereason.LongChunkSize)
 			}
 			d.remaining = d.remaining<<4 | int64(v)
 			d.state = chunkInSize
@@ -86,18 +89,18 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 		if c == '\r' {
 			d.state = chunkAtSizeLF
 		} else if (c < ' ' && c != '\t') || c == 0x7f {
-			return badRequest("control character in a chunk extension")
+			return badRequest(failurereason.ControlInChunk)
 		}
 	case chunkAtSizeLF:
 		return d.finishSizeLine(c)
 	case chunkAtDataCR:
 		if c != '\r' {
-			return badRequest("chunk data is not followed by CRLF")
+			return badRequest(failurereason.UnterminatedChunk)
 		}
 		d.state = chunkAtDataLF
 	case chunkAtDataLF:
 		if c != '\n' {
-			return badRequest("chunk data is not followed by CRLF")
+			return badRequest(failurereason.UnterminatedChunk)
 		}
 		d.state = chunkAtSize
 		d.remaining = 0
@@ -118,7 +121,7 @@ func (d *chunkDecoder) parseAfterSizeDigits(c byte) error {
 	case isSpace(c):
 		// RFC 9112, 7.1.1 allows "bad whitespace" before a semicolon, but
 		// parsers disagree about it and no client sends it.
-		return badRequest("invalid whitespace after a chunk size")
+		return badRequest(failurereason.WhitespaceInChunkSize)
 	default:
 		return badRequest("a chunk size is not hexadecimal")
 	}

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/failurereason"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -54,7 +55,7 @@ func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Option
 		}
 		if !header.ValidValue(b[value:valueEnd]) {
 			return lines,
-				newMalformedError(http.StatusBadRequest, detailInvalidCharacters, "control character in a header value")
+				newMalformedError(http.StatusBadRequest, detailInvalidCharacters, failurereason.ControlInHeader)
 		}
 		size += n + valueEnd - value
 		if size > l.MaxHeaderBytes {
@@ -138,7 +139,7 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 					continue
 				}
 				return newMalformedError(http.StatusBadRequest, detailConnectionHeaderRejected,
-					"Connection header must not list "+name)
+					failurereason.ListedInConnection+name)
 			}
 			f.DelByName(name)
 		}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 
+	"github.com/gowaypoint/gowaypoint/internal/failurereason"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -347,7 +348,7 @@ func (r *messageReader) consumeTrailers(u []byte) (err error) {
 		switch header.Lookup(name) {
 		case header.Host, header.ContentLength, header.TransferEncoding, header.Authorization:
 			if !r.decoder.isResponse {
-				return badRequest(name + " is not allowed in trailers")
+				return badRequest(name + failurereason.NotAllowedInTrailers)
 			}
 		}
 	}

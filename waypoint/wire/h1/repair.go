@@ -3,6 +3,7 @@ package h1
 import (
 	"bytes"
 
+	"github.com/gowaypoint/gowaypoint/internal/failurereason"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -12,8 +13,8 @@ import (
 
 // These are the reasons for the errors that readRepairedResponse handles.
 const (
-	reasonBareLF  = "line ends with LF instead of CRLF"
-	reasonObsFold = "obsolete header line folding (obs-fold)"
+	reasonBareLF  = failurereason.BareLF
+	reasonObsFold = failurereason.ObsFold
 )
 
 // findLenientSectionEnd is like findHeaderSectionEnd, but a line may also end

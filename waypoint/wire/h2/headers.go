@@ -3,6 +3,7 @@ package h2
 import (
 	"encoding/binary"
 
+	"github.com/gowaypoint/gowaypoint/internal/failurereason"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -376,7 +377,7 @@ func (c *Conn) handleTrailers(b *headerBlock, head *message.Head) (*message.Head
 	f := &head.Fields
 	if !c.isClient && (f.Has(header.ContentLength) || f.Has(header.Host) || f.Has(header.Authorization)) {
 		// RFC 9110, 6.5.1.
-		b.markMalformed("trailers contain a header that is not allowed in trailers")
+		b.markMalformed("trailers contain a header that" + failurereason.NotAllowedInTrailers)
 	}
 	if s.recv.contentLength >= 0 && s.recv.bodyBytes != s.recv.contentLength {
 		b.markMalformed("body length does not match content-length")
