@@ -266,3 +266,38 @@ func TestFixNamesServiceAccountOfWaypoint(t *testing.T) {
 	}
 	expectLine(t, "fixes", sn.Effects(nil, "second", steps).Fixes, `["shop/waypoint","shop/edge"]`)
 }
+
+// TestUnprovedChangeIsUnsafe rolls back to a policy that denies every request too,
+// but only because ten headers cannot all have different ones of nine values.
+func TestUnprovedChangeIsUnsafe(t *testing.T) {
+	if testing.Short() {
+		t.Skip("the search runs until its limit")
+	}
+	t.Parallel()
+	const headers = 10
+	var values, rules []string
+	for value := range headers - 1 {
+		values = append(values, fmt.Sprintf(`"%d"`, value))
+	}
+	condition := func(header int, field string, values ...string) string {
+		return fmt.Sprintf(`{"key":"request.headers[h%d]",%q:[%s]}`, header, field, strings.Join(values, ","))
+	}
+	for a := range headers {
+		rules = append(rules, `{"when":[`+condition(a, "notValues", values...)+`]}`)
+		for b := range a {
+			for _, value := range values {
+				rules = append(rules, `{"when":[`+condition(a, "values", value)+","+condition(b, "values", value)+`]}`)
+			}
+		}
+	}
+	policies := []string{
+		gatewayPolicy("a", `"action":"DENY","rules":[`+strings.Join(rules, ",")+`]`, "waypoint"),
+		gatewayPolicy("b", `"action":"DENY","rules":[{}]`, "second"),
+	}
+	sn := twoWaypoints(t, policies, withWaypoint(cartService, "second"))
+	steps, _, err := DeleteSteps(sn, "second")
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectLine(t, "unsafe", sn.Effects(nil, "second", steps).Unsafe, "too many combinations")
+}

@@ -16,6 +16,8 @@ import (
 const (
 	// labelCaution follows the advice to change a waypoint label by hand.
 	labelCaution = `Another waypoint can allow requests that are denied today; "waypoint apply" checks that before it sets a label.`
+	// trafficTypeCaution follows the advice to let a waypoint handle more traffic.
+	trafficTypeCaution = "Pods that admit the waypoint then also admit every client that the waypoint allows."
 	// allowCaution follows the advice to add a target to a policy.
 	allowCaution = "A second ALLOW policy for the same Service allows requests that the first one denies."
 )
