@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	securityv1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -27,12 +28,31 @@ func installedMatrix(version istio.Version) string {
 }
 
 func TestMatrixHasEveryField(t *testing.T) {
-	text := GenerateManifests("shop", "waypoint")
+	used := map[protoreflect.FullName]bool{}
+	record := func(m proto.Message) {
+		m.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+			used[field.FullName()] = true
+			return true
+		})
+	}
+	for _, p := range readRuleSet(GenerateManifests("shop", "waypoint")).IstioPolicies() {
+		for _, rule := range p.Spec.GetRules() {
+			for _, from := range rule.GetFrom() {
+				record(from.GetSource())
+			}
+			for _, to := range rule.GetTo() {
+				record(to.GetOperation())
+			}
+			for _, condition := range rule.GetWhen() {
+				record(condition)
+			}
+		}
+	}
 	for _, m := range []proto.Message{&securityv1.Source{}, &securityv1.Operation{}, &securityv1.Condition{}} {
 		fields := m.ProtoReflect().Descriptor().Fields()
 		for i := range fields.Len() {
-			if name := fields.Get(i).JSONName(); !strings.Contains(text, " "+name+":") {
-				t.Errorf("the matrix lacks the field %s", name)
+			if name := fields.Get(i).FullName(); !used[name] {
+				t.Errorf("no policy of the matrix has the field %s", name)
 			}
 		}
 	}
