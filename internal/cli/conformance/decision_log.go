@@ -98,13 +98,21 @@ func (d *DecisionLog) waitForTapReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {
 		r := &results[i]
-		if (r.Outcome == OutcomeUnknown && r.connReset) ||
-			(r.Outcome == OutcomeAsExpected && r.MatchingAuthzPolicyName != "" && !r.mayReject) {
+		if r.isUnexplainedReset() || r.needsDecidingPolicy() {
 			for d.lookup(&r.Request) == nil && time.Now().Before(end) {
-				time.Sleep(10 * time.Millisecond)
+				time.Sleep(tapPollInterval)
 			}
 		}
 	}
+}
+
+const tapPollInterval = 10 * time.Millisecond
+
+func (r *Result) isUnexplainedReset() bool { return r.Outcome == OutcomeUnknown && r.connReset }
+
+// needsDecidingPolicy reports whether r is correct only if a certain policy decided it.
+func (r *Result) needsDecidingPolicy() bool {
+	return r.Outcome == OutcomeAsExpected && r.MatchingAuthzPolicyName != "" && !r.mayReject
 }
 
 // lookup returns the waypoint's report about r, or nil if there is none.
@@ -130,11 +138,13 @@ func (d *DecisionLog) UpdateResults(results []Result) {
 	for i := range results {
 		r := &results[i]
 		reported := d.lookup(&r.Request)
-		if reported != nil && r.Outcome == OutcomeUnknown && r.connReset && reported.Verdict == "denied" {
+		if reported == nil {
+			continue
+		}
+		if r.isUnexplainedReset() && reported.Verdict == "denied" {
 			r.recordDenial()
 		}
-		if r.Outcome == OutcomeAsExpected && reported != nil && r.MatchingAuthzPolicyName != "" &&
-			!r.mayReject && reported.Policy != r.MatchingAuthzPolicyName {
+		if r.needsDecidingPolicy() && reported.Policy != r.MatchingAuthzPolicyName {
 			r.Outcome = OutcomeMismatch
 			r.Explanation = fmt.Sprintf("the decision is correct, but it should have been made by %s and the waypoint reports %s",
 				r.MatchingAuthzPolicyName, cmp.Or(reported.Policy, "no policy"))

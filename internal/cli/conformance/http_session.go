@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
@@ -77,7 +78,8 @@ func (s *session) send(ctx context.Context, r *Result) (err error) {
 		}
 	}()
 	resp, err := conn.RoundTrip(r.httpRequest().WithContext(ctx))
-	switch closed := err != nil && ctx.Err() == nil; {
+	closed := err != nil && ctx.Err() == nil
+	switch {
 	case closed && wasOpen: // a proxy may close a connection between requests
 		return s.send(ctx, r)
 	case closed && r.mayReject: // HTTP/2 rejects a request with a reset
@@ -89,7 +91,8 @@ func (s *session) send(ctx context.Context, r *Result) (err error) {
 	defer func() { _ = resp.Body.Close() }()
 	var body []byte
 	// An application's stream may never end.
-	if resp.StatusCode != http.StatusSwitchingProtocols && (resp.ContentLength >= 0 || resp.StatusCode >= 300) {
+	isStream := resp.ContentLength < 0 && resp.StatusCode < http.StatusMultipleChoices
+	if resp.StatusCode != http.StatusSwitchingProtocols && !isStream {
 		body, _ = io.ReadAll(io.LimitReader(resp.Body, maxBodyBytes)) // a part is enough
 	}
 	if r.Reused && !resp.Close {
@@ -99,12 +102,17 @@ func (s *session) send(ctx context.Context, r *Result) (err error) {
 	return nil
 }
 
+const (
+	longValueBytes = 9000 // the length of $LONG in matrix.yaml
+	paddingHeaders = 80   // Envoy accepts 100 headers
+)
+
 // httpRequest returns r in a form that net/http sends without normalizing it.
 func (r *Request) httpRequest() *http.Request {
 	q := &r.Query
 	expand := func(s string) string { return s }
 	if r.Feature != "" {
-		expand = strings.NewReplacer("$TOKEN", r.token, "$LONG", strings.Repeat("x", 9000)).Replace
+		expand = strings.NewReplacer("$TOKEN", r.token, "$LONG", strings.Repeat("x", longValueBytes)).Replace
 	}
 	u := &url.URL{Scheme: "http", Host: q.Host, Opaque: expand(q.Path)}
 	if r.Absolute {
@@ -121,7 +129,7 @@ func (r *Request) httpRequest() *http.Request {
 	req.Header.Set(TestRequestMarkerHeader, r.ID)
 	req.Header.Set("X-Request-Id", requestIDPrefix+r.ID)
 	if r.Padded {
-		for i := range 80 { // Envoy accepts 100 headers
+		for i := range paddingHeaders {
 			req.Header.Set(fmt.Sprint("Padding-", i), "x")
 		}
 	}
@@ -136,10 +144,11 @@ func (r *Request) httpRequest() *http.Request {
 
 // contentLength returns the header that net/http adds to r, or "" if it adds none.
 func (r *Request) contentLength() string {
-	switch m := r.Query.Method; {
+	expectsBody := slices.Contains([]string{http.MethodPost, http.MethodPut, http.MethodPatch}, r.Query.Method)
+	switch {
 	case r.Body == "sized":
 		return "1"
-	case r.Body == "" && (m == http.MethodPost || m == http.MethodPut || m == http.MethodPatch):
+	case r.Body == "" && expectsBody:
 		return "0"
 	}
 	return ""
@@ -149,12 +158,20 @@ func (r *Request) contentLength() string {
 // request.
 const deniedBody = "RBAC: access denied"
 
+// statusByGRPCCode undoes the proxy's translation of its own responses to gRPC.
+var statusByGRPCCode = map[string]int{
+	"0":  http.StatusOK,
+	"7":  http.StatusForbidden,
+	"14": http.StatusServiceUnavailable,
+	"16": http.StatusUnauthorized,
+}
+
 // recordResponse records the decision that resp shows, if it shows one.
 func (r *Result) recordResponse(resp *http.Response, body string) {
 	r.HTTPStatus = resp.StatusCode
 	status := resp.StatusCode
 	if code := resp.Header.Get("Grpc-Status"); code != "" {
-		status = map[string]int{"0": 200, "7": 403, "14": 503, "16": 401}[code]
+		status = statusByGRPCCode[code]
 		body, _ = url.PathUnescape(resp.Header.Get("Grpc-Message"))
 	}
 	// The matrix's Services have neither routes nor applications that could
@@ -162,17 +179,21 @@ func (r *Result) recordResponse(resp *http.Response, body string) {
 	isMatrix := r.Feature != "" && (body != "" || r.Protocol != protocolUpgrade)
 	isDeniedHEAD := r.Query.Method == http.MethodHead && resp.ContentLength == int64(len(deniedBody))
 	isRejected := status == http.StatusBadRequest || status == http.StatusUnauthorized
+	isDenied := strings.Contains(body, deniedBody) || (status == http.StatusForbidden && (isMatrix || isDeniedHEAD))
+	isSuccess := status/100 == 2 || status == http.StatusSwitchingProtocols
+	lacksUpstream := (status == http.StatusServiceUnavailable && isMatrix) ||
+		strings.Contains(body, "no healthy upstream") || strings.Contains(body, "upstream connect error")
+	isRightlyRejected := isRejected && r.mayReject && !r.ExpectAllowed
+	isWronglyRejected := status == http.StatusUnauthorized && r.mustAuthenticate && r.ExpectAllowed
 	allowed := fmt.Sprintf("the request was allowed (status %d)", resp.StatusCode)
 	switch {
 	case resp.Header.Get("X-Envoy-Upstream-Service-Time") != "":
 		r.recordDecision(true, allowed)
-	case strings.Contains(body, deniedBody), status == http.StatusForbidden && (isMatrix || isDeniedHEAD):
+	case isDenied:
 		r.recordDecision(false, "the request was denied by a policy")
-	case status/100 == 2, status == http.StatusSwitchingProtocols, status == http.StatusServiceUnavailable && isMatrix,
-		strings.Contains(body, "no healthy upstream"), strings.Contains(body, "upstream connect error"):
+	case isSuccess, lacksUpstream:
 		r.recordDecision(true, allowed)
-	case isRejected && r.mayReject && !r.ExpectAllowed,
-		status == http.StatusUnauthorized && r.mustAuthenticate && r.ExpectAllowed:
+	case isRightlyRejected, isWronglyRejected:
 		r.recordDecision(false, fmt.Sprintf("the request was rejected (status %d)", status))
 	default:
 		r.Outcome = OutcomeUnknown

@@ -73,7 +73,8 @@ type matrixRequest struct {
 // matrixCases returns one case for each Service of the matrix.
 func matrixCases(namespace string) (all []matrixCase) {
 	var values, rules []string
-	for i := range 70 { // more than fit in a 64-bit mask
+	const many = 70 // more than fit in a 64-bit mask
+	for i := range many {
 		values = append(values, fmt.Sprint("/unused", i))
 		rules = append(rules, fmt.Sprintf("{to: [{operation: {paths: [/rule%d]}}]}", i))
 	}
@@ -110,7 +111,7 @@ func must[T any](v T, err error) T {
 
 // predates reports whether v is known to be older than release, if there is one.
 func predates(v istio.Version, release string) bool {
-	return v != istio.Newest && v < must(istio.ParseVersion(release))
+	return v != unknownVersion && v < must(istio.ParseVersion(release))
 }
 
 func (c matrixCase) expand() (all []matrixCase) {

@@ -105,7 +105,9 @@ func (p *TestRequestPlan) addMatrixService(rp *serviceRequestPlanner, target *ma
 		d, reason := rp.prepare(r)
 		inReference := allowedInReference(chain, r.Query, rp.service.Namespace)
 		// The evaluator does not model what the JWT filter does to a request.
-		if (otherPolicies && inReference != allowed && !m.Odd) || (otherIssuers && r.token != "" && !allowed) {
+		dependsOnJWTFilter := inReference != allowed && !m.Odd
+		hasBadToken := r.token != "" && !allowed
+		if (otherPolicies && dependsOnJWTFilter) || (otherIssuers && hasBadToken) {
 			reason = "other policies of the waypoint may change the decision"
 		}
 		if reason != "" {
@@ -116,7 +118,8 @@ func (p *TestRequestPlan) addMatrixService(rp *serviceRequestPlanner, target *ma
 			d.ExpectAllowed = allowed
 			d.ExpectedDecisionReason = "Istio specifies it for " + c.Feature
 		}
-		if rp.opts.Version == istio.Newest && (c.FixedIn != "" || m.Method != strings.ToUpper(m.Method)) {
+		dependsOnRelease := c.FixedIn != "" || m.Method != strings.ToUpper(m.Method)
+		if rp.opts.Version == unknownVersion && dependsOnRelease {
 			d.ExpectedDecisionReason += " (older Istio releases differ; see --istio)"
 		}
 		d.Stored = d.ExpectAllowed == allowed
@@ -132,7 +135,9 @@ func (p *TestRequestPlan) addMatrixService(rp *serviceRequestPlanner, target *ma
 	for i := range max(len(c.Allow), len(c.Deny)) {
 		for side, list := range [][]matrixRequest{c.Allow, c.Deny} {
 			for _, via := range transports() {
-				if i < len(list) && (i == 0 || via.Reused || reference.TCP) {
+				// Only the first HTTP request is tried over every transport.
+				usesTransport := i == 0 || via.Reused || reference.TCP
+				if i < len(list) && usesTransport {
 					add(list[i], side == 0, via)
 				}
 			}
@@ -181,7 +186,8 @@ func (x *matrix) request(rp *serviceRequestPlanner, c *matrixCase, m matrixReque
 		if !m.Unread {
 			r.Query.Claims = tokenClaims(m.Claims)
 		}
-		if !strings.Contains(fmt.Sprint(m.Path, m.Headers), "$TOKEN") {
+		hasToken := func(text string) bool { return strings.Contains(text, "$TOKEN") }
+		if !hasToken(m.Path) && !slices.ContainsFunc(m.Headers, hasToken) {
 			m.Headers = append(slices.Clone(m.Headers), "authorization: Bearer $TOKEN")
 		}
 	}

@@ -161,8 +161,12 @@ func (c *policyChecker) narrowToScope(p *anyPolicy) bool {
 	p.Spec = proto.CloneOf(p.Spec)
 	p.Spec.TargetRef = nil
 	p.Spec.TargetRefs = nil
+	isInScope := c.isServedHere
+	if isOwn {
+		isInScope = c.isOwnTargetInScope
+	}
 	for i, target := range targets {
-		if (isOwn && c.isOwnTargetInScope(target)) || (!isOwn && c.isServedHere(target)) {
+		if isInScope(target) {
 			p.Spec.TargetRefs = append(p.Spec.TargetRefs, refs[i])
 		}
 	}

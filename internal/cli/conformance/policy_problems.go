@@ -29,7 +29,8 @@ func (c *policyChecker) findMisfit(p *anyPolicy, e istio.Enforcement) string {
 		}
 		return ""
 	}
-	if name := p.Spec.GetProvider().GetName(); name != "" && c.set.MeshConfig != nil && !c.set.IsAnyUnreadable("ConfigMap") {
+	knowsProviders := c.set.MeshConfig != nil && !c.set.IsAnyUnreadable("ConfigMap")
+	if name := p.Spec.GetProvider().GetName(); name != "" && knowsProviders {
 		provider := c.findProvider(name)
 		if provider == nil {
 			return fmt.Sprintf("Its provider %q is not defined in meshConfig.extensionProviders, so istiod denies all requests that its rules match.", name)
@@ -112,7 +113,8 @@ func (c *policyChecker) findBypass(by istio.EnforcedBy) *PolicyResult {
 	}
 	takesPods := c.set.GatewayByName(by.Name.Namespace, by.Name.Name).Takes("workload")
 	for _, s := range c.servicesAt[by.Name] {
-		if s.Headless && len(s.Selector) > 0 && !takesPods && !c.isCompanion(s) {
+		isDialedByPodIP := s.Headless && len(s.Selector) > 0
+		if isDialedByPodIP && !takesPods && !c.isCompanion(s) {
 			bypass = new(notEnforced("%s is headless, so its requests bypass the waypoint. Label the waypoint istio.io/waypoint-for=all, or give the Service a cluster IP.", s.Object))
 		} else {
 			bypass = c.checkEnrollment(s)

@@ -1,14 +1,12 @@
 package conformance
 
 import (
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
 
-	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
@@ -64,10 +62,11 @@ func (t transport) apply(r Request, anyMethod bool) (Request, bool) {
 	case protocolHTTP1:
 		ok = q.Method == strings.ToUpper(q.Method)
 	case protocolHTTP2:
-		ok = !r.Absolute && !strings.Contains(fmt.Sprint(q.Host, q.Headers), whitespace)
+		ok = !r.Absolute && !hasWhitespace(q)
 	case protocolGRPC:
-		ok = (anyMethod || q.Method == http.MethodPost) &&
-			!slices.ContainsFunc(q.Headers, func(h query.Header) bool { return strings.EqualFold(h.Name, "content-type") })
+		mayBePost := anyMethod || q.Method == http.MethodPost
+		hasContentType := slices.ContainsFunc(q.Headers, func(h query.Header) bool { return strings.EqualFold(h.Name, "content-type") })
+		ok = mayBePost && !hasContentType
 		q.Method = http.MethodPost
 		add("content-type", "application/grpc")
 	case protocolUpgrade:
@@ -76,6 +75,13 @@ func (t transport) apply(r Request, anyMethod bool) (Request, bool) {
 		add("upgrade", "websocket")
 	}
 	return r, ok && q.IsTCPConnection == (t.Protocol == protocolTCP)
+}
+
+// hasWhitespace reports whether the host or a header value of q has the marker for
+// surrounding white space, which only HTTP/1.1 can carry.
+func hasWhitespace(q *query.Query) bool {
+	return strings.Contains(q.Host, whitespace) ||
+		slices.ContainsFunc(q.Headers, func(h query.Header) bool { return strings.Contains(h.Value, whitespace) })
 }
 
 // plainRequest returns the generated query q as a valid request on a new
@@ -146,7 +152,8 @@ func (rp *serviceRequestPlanner) otherForms(r Request) (all []candidateRequest) 
 			add(form, via.Protocol == protocolHTTP1 || (via.Protocol == protocolHTTP2 && translates))
 		}
 	}
-	if r.ExpectAllowed || r.MatchingAuthzPolicyName == "" || r.Query.IsTCPConnection {
+	matchesDeny := !r.ExpectAllowed && r.MatchingAuthzPolicyName != ""
+	if !matchesDeny || r.Query.IsTCPConnection {
 		return all
 	}
 	r.mayReject = true
@@ -156,7 +163,7 @@ func (rp *serviceRequestPlanner) otherForms(r Request) (all []candidateRequest) 
 		add(form, false)
 	}
 	// The decision for a lowercase method depends on the release.
-	if rp.opts.Version != istio.Newest && rp.namesMethod(r.Query.Method) {
+	if rp.opts.Version != unknownVersion && rp.namesMethod(r.Query.Method) {
 		form := r
 		form.Protocol = protocolHTTP2
 		form.Query.Method = strings.ToLower(r.Query.Method)

@@ -128,11 +128,14 @@ func checkListeners(t *testing.T, intended, listeners string, o RuleOptions) []R
 	return testutil.Must(CheckRules(t.Context(), readRuleSet(intended), o, dumps))
 }
 
-// TestRulesOfGeneratedPolicies verifies that correct rules are proved, that an edit
-// differs if brute force finds a changed decision, and that every reported example
-// is such a change.
+// TestRulesOfGeneratedPolicies verifies that correct rules are proved, and that an
+// edit differs exactly if brute force finds a changed decision.
 func TestRulesOfGeneratedPolicies(t *testing.T) {
 	requests := policygen.Requests()
+	for _, r := range slices.Clone(requests) { // namespaces, unlike most principals, match in any trust domain
+		r.Principal = strings.Replace(r.Principal, "cluster.local", "other.example", 1)
+		requests = append(requests, r)
+	}
 	releases := strings.Fields(translatingReleases)
 	changed := 0
 	for seed := range testutil.Scaled(100) {
