@@ -41,6 +41,28 @@
   since: "1.30.2"
   matchValues: [[cluster.local], ["*"], ["cluster.*"], ["*.local"], [other.example, cluster.local]]
   missValues: [[other.example], [cluster], [local], [cluster.local2], ["*.example"], ["*-client"]]
+# istiod builds regular expressions from these values. Earlier releases accept the policies but do
+# not escape them (CVE-2026-39350), so a proxy that obeys their rules must decide differently.
+- name: literal-principals
+  feature: identities with special characters
+  since: "1.29.3"
+  rules:
+  - from: [{source: {principals: ["*/sa/conformance-a.b", "*-cl.ent", "*-seco+nd", "*-(other)", "*-x|.*-pre", "$SA-s.f*"]}}]
+  match: [{from: a.b}]
+  miss: [{from: a-b}, {}, {from: second}, {from: other}, {from: pre}, {from: suffix}]
+- name: literal-accounts
+  feature: identities with special characters
+  since: "1.29.3"
+  rules: [{from: [{source: {serviceAccounts: [$NS/conformance-a.b, $NS/conformance-cl.ent, $NS_START./conformance-second]}}]}]
+  match: [{from: a.b}]
+  miss: [{from: a-b}, {}, {from: second}]
+- name: literal-namespaces
+  feature: identities with special characters
+  since: "1.29.3"
+  fields: [namespaces]
+  brief: true
+  matchValues: [[$NS]]
+  missValues: [[$NS_START.], [".$NS_END"], ["$NS_START.*"], ["$NS+"], ["($NS)"], ["$NS?"], ["[a-z0-9-]+"]]
 
 # Addresses and ports
 
@@ -477,6 +499,28 @@
   base: &tcp {port: 48183}
   match: [{}, {from: second}, {from: other, port: 48184}]
   miss: [{from: other}, {from: client2}, {port: 48184}]
+- name: tcp-principals
+  feature: wildcards on TCP
+  fields: [principals, source.principal]
+  brief: true
+  values: ["$SA-pre*", "*-suffix"]
+  base: *tcp
+  match: [{from: prefix}, {from: suffix}]
+  miss: [{}, {from: suffix2}]
+- name: tcp-wildcards
+  feature: wildcards on TCP
+  rules:
+  - from:
+    - source: {principals: [$SA-client], namespaces: ["$NS_START*"]}
+    - source: {principals: [$SA-second], namespaces: ["*$NS_END"]}
+    - source: {principals: [$SA-pre], namespaces: ["*"]}
+    - source: {principals: [$SA-other], namespaces: ["$NS-*", "*-$NS"]}
+    - source: {principals: [$SA-suffix], notNamespaces: ["*"]}
+    - source: {notPrincipals: ["*"]}
+  - {from: [{source: {principals: ["*"]}}], to: [{operation: {ports: ["48184"]}}]}
+  base: *tcp
+  match: [{}, {from: second}, {from: pre}, {from: other, port: 48184}]
+  miss: [{from: other}, {from: suffix}]
 - {name: tcp-open, feature: TCP rules, policies: [], base: *tcp, allow: [{}, {from: gateway}]}
 - {name: tcp-no-rules, feature: TCP rules, policies: [{}], base: *tcp, deny: [{}]}
 - name: tcp-address
