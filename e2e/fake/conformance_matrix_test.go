@@ -102,6 +102,11 @@ func checkMatrixReport(t *testing.T, proxy, text string) []*conformance.Row {
 			t.Errorf("%s: got %+v, want a proof", proxy, r)
 		}
 	}
+	for _, p := range report.Policies {
+		if p.Status != conformance.PolicyAttached && p.Status != conformance.PolicyDryRun {
+			t.Errorf("%s: got %+v, want a policy that applies at the waypoint", proxy, p)
+		}
+	}
 	return report.Coverage
 }
 

@@ -220,6 +220,7 @@ func TestMatrixOnReleases(t *testing.T) {
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
 			t.Setenv(releaseEnvVar, buildRelease(t, release))
+			t.Run("namespace", checkCorrectNamespace)
 			var report conformance.Report
 			testutil.NoError(t, json.Unmarshal([]byte(runMatrix(t, binary, release)), &report))
 			t.Logf("%d ports, %d requests", len(report.Rules), len(report.Results))

@@ -3,14 +3,22 @@ package fake
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"encoding/json"
 	"os"
 	"testing"
 
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
 // releases lists the Istio releases that have a file in e2e/policy/istiod.
@@ -22,16 +30,48 @@ type storedXDS map[string]map[string][]byte
 
 func storedXDSPath(release string) string { return "testdata/releases/" + release + ".json.gz" }
 
+func readStoredXDS(t *testing.T, release string) (stored storedXDS) {
+	compressed := testutil.Must(os.ReadFile(storedXDSPath(release)))
+	text := testutil.Must(gzip.NewReader(bytes.NewReader(compressed)))
+	testutil.NoError(t, json.NewDecoder(text).Decode(&stored))
+	return stored
+}
+
+// TestStoredXDSPassesConformance verifies that the rules and the JWT filter of each
+// release are proved for gowaypoint, although the command is not told the release.
+func TestStoredXDSPassesConformance(t *testing.T) {
+	set, err := manifest.Read([]manifest.SourceFile{
+		{Name: "base.yaml", Data: []byte(baseManifests)},
+		{Name: "mesh.yaml", Data: []byte(testutil.ReadFile(t, "testdata/releases/mesh.yaml"))},
+	}, manifest.Options{Namespace: "default"})
+	testutil.NoError(t, err)
+	for _, release := range releases {
+		var listener listenerv3.Listener
+		testutil.NoError(t, proto.Unmarshal(readStoredXDS(t, release)[xdsclient.TypeListener]["main_internal"], &listener))
+		source := conformance.FileDump("-", bytes.NewReader(testutil.Must(protojson.Marshal(&listener))))
+		source.ReadServerInfo = func(context.Context) ([]byte, error) {
+			return []byte(`{"node": {"user_agent_name": "gowaypoint"}}`), nil
+		}
+		options := conformance.RuleOptions{Options: conformance.Options{Gateway: "default/waypoint"}}
+		rules, err := conformance.CheckRules(t.Context(), set, options, []conformance.DumpSource{source})
+		if err != nil || len(rules) == 0 {
+			t.Fatalf("%s: got %d results and the error %v, want some results", release, len(rules), err)
+		}
+		for _, r := range rules {
+			if r.Status != conformance.RulesProved || r.Notes != nil {
+				t.Errorf("%s: got %+v, want a proof without notes", release, r)
+			}
+		}
+	}
+}
+
 // TestStoredXDSIsSupported compiles the xDS that each release generates from
 // testdata/releases/mesh.yaml. It needs no build of a release, so it runs in CI.
 // "make record" stores the xDS again.
 func TestStoredXDSIsSupported(t *testing.T) {
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) {
-			compressed := testutil.Must(os.ReadFile(storedXDSPath(release)))
-			var stored storedXDS
-			text := testutil.Must(gzip.NewReader(bytes.NewReader(compressed)))
-			testutil.NoError(t, json.NewDecoder(text).Decode(&stored))
+			stored := readStoredXDS(t, release)
 			var resources config.Resources
 			for url, byName := range stored {
 				for name, wire := range byName {

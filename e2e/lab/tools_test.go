@@ -261,27 +261,6 @@ func hasMetricSeries(text, name string, labels []string) bool {
 	return false
 }
 
-// testConformanceCommand runs "waypoint conformance" as a user would against a
-// cluster: with kubectl, port forwarding, and service account certificates that
-// istiod signs.
-func (mt *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
-	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
-	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodPost, http.StatusForbidden)
-	out, err := mt.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace)
-	if err != nil || !strings.Contains(out, "0 different, 0 not checked\nNo requests were sent") {
-		t.Errorf("conformance without permission = %v, want a proof without requests:\n%s", err, out)
-	}
-	// istiod does not run as a real pod here.
-	out, err = mt.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")
-	if err != nil || !strings.Contains(out, "0 decided differently, 0 failed") {
-		t.Errorf("waypoint conformance failed: %v\n%s", err, out)
-	}
-	t.Log(out)
-	mt.deleteManifests(ctx, t, getOnlyPolicy)
-	// The policy must not affect the next step.
-	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost, http.StatusOK)
-}
-
 // teamAccountAndPolicyYAML defines a service account with admin-like
 // permissions in the namespace and permission to use Gateways, and a DENY
 // policy on the namespace's waypoint.

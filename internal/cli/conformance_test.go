@@ -13,6 +13,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -171,6 +173,17 @@ func TestConformanceBesideAnotherWaypoint(t *testing.T) {
 		args := append(strings.Fields("conformance -n shop "+test.args), "-f", mesh, "--config-dump", dump)
 		if out, code := runCommand(t, args...); code != test.code || !strings.Contains(out, test.want) {
 			t.Errorf("%s with %s exited with %d and printed\n%s\nwant %d and %q", test.args, test.labels, code, out, test.code, test.want)
+		}
+	}
+}
+
+func TestConformanceNamesReplacedPod(t *testing.T) {
+	const pods = `{"items": [{"metadata": {"name": "new"}, "status": {"phase": "Running"}}]}`
+	cluster := &conformance.KubeCluster{Kubectl: kubectltest.Script(t, "echo '"+pods+"'")}
+	for pod, isReplaced := range map[string]bool{"old": true, "new": false} {
+		err := new(conformanceFlags).findReplacedPod(t.Context(), cluster, []conformance.DumpSource{{Name: pod, IsPod: true}})
+		if (err != nil) != isReplaced {
+			t.Errorf("findReplacedPod(%s) = %v, want an error: %t", pod, err, isReplaced)
 		}
 	}
 }

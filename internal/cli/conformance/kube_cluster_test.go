@@ -3,6 +3,7 @@
 package conformance
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
@@ -50,5 +51,37 @@ func TestPendingPodIsNoReplica(t *testing.T) {
 	c := KubeCluster{Kubectl: kubectltest.Script(t, "echo '"+pods+"'")}
 	if got := c.ReplicaDumps(t.Context(), "shop", "waypoint"); len(got) != 1 || got[0].Name != "serving" {
 		t.Errorf("got the replicas %+v, want only serving", got)
+	}
+}
+
+func TestPodsOfClusterDecideEnforcement(t *testing.T) {
+	const enrolled = `"annotations": {"ambient.istio.io/redirection": "enabled"}, `
+	for name, test := range map[string]struct {
+		metadata, phase string
+		want            PolicyStatus
+	}{
+		"enrolled":          {enrolled, "Running", PolicyAttached},
+		"missed by the CNI": {"", "Running", PolicyNotEnforced},
+		"starting":          {"", "Pending", PolicyAttached},
+		"finished":          {"", "Succeeded", PolicyAttached},
+	} {
+		pods := fmt.Sprintf(`{"items": [{"apiVersion": "v1", "kind": "Pod", "status": {"phase": %q}, "spec": {"futureField": true},
+"metadata": {%s"name": "cart", "namespace": "shop", "labels": {"app": "cart"}}}]}`, test.phase, test.metadata)
+		// The Service of the second policy is gone, which must not stop the check.
+		objects := ruleMesh + rulePolicy("cart", onCart) + rulePolicy("stale", onService("gone"))
+		script := fmt.Sprintf(`case "$*" in
+*authorizationpolicies*) echo '%s' ;;
+*pods*) echo '%s' ;;
+*) echo '{"apiVersion": "v1", "kind": "List", "items": []}' ;;
+esac`, objects, pods)
+		c := KubeCluster{Kubectl: kubectltest.Script(t, script), istio: &installation.Istio{}}
+		set, _, _, err := c.ReadPolicies(t.Context(), "shop")
+		testutil.NoError(t, err)
+		o := RuleOptions{Options: Options{Gateway: "shop/waypoint"}}
+		rules := testutil.Must(CheckRules(t.Context(), set, o, []DumpSource{replicaWith(listenersOf(objects, ""), "envoy")}))
+		got := CheckPolicies(set, o, rules)
+		if len(got) != 2 || got[0].Status != test.want || got[1].Status != PolicyNotEnforced {
+			t.Errorf("%s: got %+v, want the statuses %q and %q", name, got, test.want, PolicyNotEnforced)
+		}
 	}
 }

@@ -351,6 +351,11 @@ spec: {hosts: [a.example, b.example], resolution: DNS, ports: [{name: db, number
 			loaded:   rulePolicy("ip", onCart+`, action: DENY, rules: [{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}]`),
 			want:     unchecked(onlyEquivalent),
 		},
+		{
+			name:     "missing rule for a path that normalization produces",
+			intended: rulePolicy("dots", onCart+`, action: DENY, rules: [{to: [{operation: {paths: ["/..;/*"]}}]}]`),
+			want:     different("allow more"),
+		},
 		{name: "UDP", intended: udp, want: proved()},
 		{name: "UDP with a policy", intended: udp + onEntry, want: proved(), more: []portWant{unchecked("UDP").at(db)}},
 		{name: "ExternalName", intended: externalName, want: proved()},
