@@ -104,7 +104,8 @@ func checkCorrectNamespace(t *testing.T) {
 	}, manifest.Options{Namespace: "default"})
 	testutil.NoError(t, err)
 	options := conformance.RuleOptions{Options: conformance.Options{Gateway: "default/waypoint"}}
-	rules, err := conformance.CheckRules(t.Context(), set, options, []conformance.DumpSource{conformance.AdminDump(adminAddress(t, m))})
+	dumps := []conformance.DumpSource{conformance.AdminDump(adminAddress(t, m))}
+	rules, err := conformance.CheckRules(t.Context(), set, options, dumps)
 	testutil.NoError(t, err)
 
 	want := map[string]conformance.PolicyStatus{

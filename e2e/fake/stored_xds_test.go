@@ -47,7 +47,8 @@ func TestStoredXDSPassesConformance(t *testing.T) {
 	testutil.NoError(t, err)
 	for _, release := range releases {
 		var listener listenerv3.Listener
-		testutil.NoError(t, proto.Unmarshal(readStoredXDS(t, release)[xdsclient.TypeListener]["main_internal"], &listener))
+		wire := readStoredXDS(t, release)[xdsclient.TypeListener]["main_internal"]
+		testutil.NoError(t, proto.Unmarshal(wire, &listener))
 		source := conformance.FileDump("-", bytes.NewReader(testutil.Must(protojson.Marshal(&listener))))
 		source.ReadServerInfo = func(context.Context) ([]byte, error) {
 			return []byte(`{"node": {"user_agent_name": "gowaypoint"}}`), nil

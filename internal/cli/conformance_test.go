@@ -181,7 +181,8 @@ func TestConformanceNamesReplacedPod(t *testing.T) {
 	const pods = `{"items": [{"metadata": {"name": "new"}, "status": {"phase": "Running"}}]}`
 	cluster := &conformance.KubeCluster{Kubectl: kubectltest.Script(t, "echo '"+pods+"'")}
 	for pod, isReplaced := range map[string]bool{"old": true, "new": false} {
-		err := new(conformanceFlags).findReplacedPod(t.Context(), cluster, []conformance.DumpSource{{Name: pod, IsPod: true}})
+		dumps := []conformance.DumpSource{{Name: pod, IsPod: true}}
+		err := new(conformanceFlags).findReplacedPod(t.Context(), cluster, dumps)
 		if (err != nil) != isReplaced {
 			t.Errorf("findReplacedPod(%s) = %v, want an error: %t", pod, err, isReplaced)
 		}

@@ -159,7 +159,8 @@ func (r *policyReader) readPods(ctx context.Context, namespace string) (all [][]
 		r.notes = append(r.notes, fmt.Sprintf("%v; assuming that the pods take part in the mesh as their namespace does", err))
 		return nil
 	}
-	r.coverage.Complete = append(r.coverage.Complete, manifest.Extent{Kind: manifest.KindWorkload, Namespace: namespace})
+	extent := manifest.Extent{Kind: manifest.KindWorkload, Namespace: namespace}
+	r.coverage.Complete = append(r.coverage.Complete, extent)
 	for _, text := range list.Items {
 		var pod replicas.Pod
 		var fields struct {

@@ -259,8 +259,9 @@ func (c *policyChecker) isUnusedWaypoint(gateway istio.Object) bool {
 	if !g.Takes("workload") {
 		return c.set.AppearsComplete("Service", g.Namespace)
 	}
-	return c.set.AppearsComplete(manifest.KindWorkload, g.Namespace) &&
-		!slices.ContainsFunc(c.set.Mesh.Workloads, func(w istio.Workload) bool { return w.Waypoint != nil && *w.Waypoint == gateway })
+	usesGateway := func(w istio.Workload) bool { return w.Waypoint != nil && *w.Waypoint == gateway }
+	hasPods := slices.ContainsFunc(c.set.Mesh.Workloads, usesGateway)
+	return !hasPods && c.set.AppearsComplete(manifest.KindWorkload, g.Namespace)
 }
 
 func notEnforced(format string, args ...any) PolicyResult {
@@ -297,7 +298,9 @@ func (c *policyChecker) check(p *anyPolicy) PolicyResult {
 
 // findProblem returns why p is not enforced as written, or why that is unknown. It
 // returns false if there is no such reason.
-func (c *policyChecker) findProblem(p *anyPolicy, e istio.Enforcement, verdict rollout.PolicyVerdict) (PolicyResult, bool) {
+func (c *policyChecker) findProblem(
+	p *anyPolicy, e istio.Enforcement, verdict rollout.PolicyVerdict,
+) (PolicyResult, bool) {
 	for _, target := range manifest.TargetRefs(&p.Policy) {
 		if w := c.set.RejectingWaypoint(target); w != nil {
 			return notEnforced("%s is labeled to use %s, whose allowedRoutes do not include namespace %s.", target, w, target.Namespace), true

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -44,7 +45,8 @@ func podYAML(app, labels string) string {
 func reportFor(t *testing.T, text, release, userAgent string, services ...string) *Report {
 	set := readRuleSet(text)
 	o := RuleOptions{Options: Options{Gateway: "shop/waypoint", Services: services}}
-	rules := testutil.Must(CheckRules(t.Context(), set, o, []DumpSource{replicaWith(listenersOf(text, release), userAgent)}))
+	dumps := []DumpSource{replicaWith(listenersOf(text, release), userAgent)}
+	rules := testutil.Must(CheckRules(t.Context(), set, o, dumps))
 	return NewReport(Findings{Plan: &TestRequestPlan{}, Rules: rules, Policies: CheckPolicies(set, o, rules)})
 }
 
@@ -251,7 +253,7 @@ func TestEveryPolicyIsReported(t *testing.T) {
 				t.Errorf("seed %d: got %+v, want %s", seed, p, cmp.Or(want[p.Name], "no such policy"))
 			}
 		}
-		hasGap := slices.ContainsFunc(printed.Policies, func(p PolicyResult) bool { return p.Status == PolicyNotEnforced })
+		hasGap := slices.Contains(slices.Collect(maps.Values(want)), PolicyNotEnforced)
 		if report.ExitCode(false) != 0 || (report.ExitCode(true) == 2) != hasGap {
 			t.Errorf("seed %d: the exit codes are %d and %d for\n%s", seed, report.ExitCode(false), report.ExitCode(true), textOf(t, report))
 		}

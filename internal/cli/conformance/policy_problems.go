@@ -40,9 +40,11 @@ func (c *policyChecker) findMisfit(p *anyPolicy, e istio.Enforcement) string {
 		}
 	}
 	knowsAuthentications := c.set.HasAllAuthentications && !c.set.IsAnyUnreadable(kindAuthentication)
-	lacksTokens := knowsAuthentications && len(e.By) > 0 && testsToken(p.Spec) && !slices.ContainsFunc(e.By, c.mayVerifyTokens)
+	needsTokens := len(e.By) > 0 && testsToken(p.Spec)
+	lacksTokens := knowsAuthentications && needsTokens && !slices.ContainsFunc(e.By, c.mayVerifyTokens)
 	if lacksTokens && !p.isOfMatrix() { // the matrix tests such a policy on purpose
-		return "Its rules depend on a JWT, but no RequestAuthentication applies to its targets, so no request has a verified token. Add one with the same targetRefs."
+		return "Its rules depend on a JWT, but no RequestAuthentication applies to its targets, so no request has a verified token. " +
+			"Add one with the same targetRefs."
 	}
 	return ""
 }
@@ -115,7 +117,8 @@ func (c *policyChecker) findBypass(by istio.EnforcedBy) *PolicyResult {
 	for _, s := range c.servicesAt[by.Name] {
 		isDialedByPodIP := s.Headless && len(s.Selector) > 0
 		if isDialedByPodIP && !takesPods && !c.isCompanion(s) {
-			bypass = new(notEnforced("%s is headless, so its requests bypass the waypoint. Label the waypoint istio.io/waypoint-for=all, or give the Service a cluster IP.", s.Object))
+			bypass = new(notEnforced("%s is headless, so its requests bypass the waypoint. "+
+				"Label the waypoint istio.io/waypoint-for=all, or give the Service a cluster IP.", s.Object))
 		} else {
 			bypass = c.checkEnrollment(s)
 		}
@@ -152,7 +155,8 @@ func (c *policyChecker) checkEnrollment(s *istio.Service) *PolicyResult {
 			return new(notEnforced("The pods of %s are not in the ambient mesh, so requests can bypass the waypoint. Find out why with: %s",
 				s.Object, c.options.commandLine("status", "-n", s.Namespace)))
 		case isOutside, c.set.MayBeLabeled(s.Namespace):
-			return new(policyNotChecked("The input does not show that namespace %s or the pods of %s are in the ambient mesh, so requests may bypass the waypoint.",
+			return new(policyNotChecked(
+				"The input does not show that namespace %s or the pods of %s are in the ambient mesh, so requests may bypass the waypoint.",
 				s.Namespace, s.Object))
 		}
 	}

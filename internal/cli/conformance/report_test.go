@@ -42,7 +42,8 @@ func TestTrafficColumnsNeedRequests(t *testing.T) {
 
 func TestPodAddressesHaveRow(t *testing.T) {
 	rules := []RuleResult{{Service: "Gateway/shop/waypoint", Status: RulesProved}}
-	if text := textOf(t, NewReport(Findings{Plan: &TestRequestPlan{}, Rules: rules})); !strings.Contains(text, noPodPolicy) {
+	text := textOf(t, NewReport(Findings{Plan: &TestRequestPlan{}, Rules: rules}))
+	if !strings.Contains(text, noPodPolicy) {
 		t.Errorf("the report is\n%s\nwant the row %q", text, noPodPolicy)
 	}
 }
@@ -111,7 +112,12 @@ func TestVerdict(t *testing.T) {
 		"wrong decisions": {RulesProved, []Result{allowed, wrong, failed}, "failed", RulesDiffer, 1, 1, 0},
 	} {
 		rules := []RuleResult{{Service: service, Port: 80, Status: c.rules, Rules: []string{rule}}}
-		r := NewReport(Findings{Plan: &TestRequestPlan{}, Results: c.results, Rules: rules, SendsRequests: c.results != nil})
+		r := NewReport(Findings{
+			Plan:          &TestRequestPlan{},
+			Results:       c.results,
+			Rules:         rules,
+			SendsRequests: c.results != nil,
+		})
 		var text, junit strings.Builder
 		testutil.NoError(t, r.WriteText(&text))
 		testutil.NoError(t, r.WriteJUnit(&junit))

@@ -146,7 +146,8 @@ func pairProviders(got *jwtv3.JwtAuthentication, want *expectedJWT) (pairs map[s
 	for _, fits := range []func(*jwtv3.JwtProvider, string) bool{sameKeys, sameSettings, sameIssuer} {
 		var unpaired []string
 		for _, name := range extra {
-			i := slices.IndexFunc(missing, func(expected string) bool { return fits(got.GetProviders()[name], expected) })
+			provider := got.GetProviders()[name]
+			i := slices.IndexFunc(missing, func(expected string) bool { return fits(provider, expected) })
 			if i < 0 {
 				unpaired = append(unpaired, name)
 				continue
@@ -227,7 +228,8 @@ func requirements(config *jwtv3.JwtAuthentication, rename func(string) string) *
 	config.Providers = nil
 	for _, rule := range config.GetRules() {
 		if requires := rule.GetRequires(); requires != nil {
-			rule.RequirementType = &jwtv3.RequirementRule_RequirementName{RequirementName: describeRequirement(requires, rename)}
+			description := describeRequirement(requires, rename)
+			rule.RequirementType = &jwtv3.RequirementRule_RequirementName{RequirementName: description}
 		}
 	}
 	return config

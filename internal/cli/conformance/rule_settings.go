@@ -287,7 +287,8 @@ func (s *settingsCheck) checkProviders(expected *istio.Rules, loaded *loadedRule
 		if hasUnnamedProvider(loaded.chain) || customPrefixOf(filters[0]) == customRulePrefix {
 			prefix = customRulePrefix
 		}
-		want.GetFilterEnabledMetadata().GetValue().GetStringMatch().MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: prefix}
+		matcher := want.GetFilterEnabledMetadata().GetValue().GetStringMatch()
+		matcher.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: prefix}
 		s.compareProvider(custom.Provider, want, filters[0])
 		filters = filters[1:]
 	}

@@ -107,7 +107,9 @@ func (r *Report) hasMeaningfulProof() bool {
 }
 
 func (r *Report) hasConfirmedDenial() bool {
-	return slices.ContainsFunc(r.Results, func(q Result) bool { return q.Outcome == OutcomeAsExpected && !q.ExpectAllowed })
+	return slices.ContainsFunc(r.Results, func(q Result) bool {
+		return q.Outcome == OutcomeAsExpected && !q.ExpectAllowed
+	})
 }
 
 // hasGaps reports whether a port, a policy, a request, a rule or a feature was not

@@ -44,10 +44,12 @@ func JudgePolicy(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (Polic
 				return v, err
 			}
 		}
-		if result == Failed {
+		switch result {
+		case Failed:
 			v.Failures = append(v.Failures, trap)
-		} else if result == Warning {
+		case Warning:
 			v.Warnings = append(v.Warnings, trap)
+		case Passed:
 		}
 	}
 	return v, nil
