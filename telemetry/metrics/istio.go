@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 	"unsafe"
+	"weak"
 
 	"istio.io/api/envoy/extensions/stats"
 
@@ -76,7 +77,7 @@ type Mesh struct {
 	seriesByLabels map[seriesID]*timeSeriesGroup
 	// The cells of all enabled metrics.
 	values            map[valueKey]*metricValue
-	statsConfigs      map[string]*statsConfig
+	statsConfigs      map[string]weak.Pointer[statsConfig]
 	overflowSeries    [numSeriesKinds]*timeSeriesGroup
 	lastIdleSweepTime time.Time
 }
@@ -130,7 +131,7 @@ func NewMesh(o MeshOptions) *Mesh {
 		opts:              o,
 		seriesByLabels:    map[seriesID]*timeSeriesGroup{},
 		values:            map[valueKey]*metricValue{},
-		statsConfigs:      map[string]*statsConfig{},
+		statsConfigs:      map[string]weak.Pointer[statsConfig]{},
 		lastIdleSweepTime: o.Now(),
 	}
 	for i := range m.seriesCacheShards {
@@ -172,10 +173,10 @@ func (m *Mesh) Chain(c *stats.PluginConfig) (chain *Chain, unsupported []string)
 	p, interval, unsupported := compileStatsConfig(c, m.opts.CEL)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if known := m.statsConfigs[p.deduplicationKey]; known != nil {
+	if known := m.statsConfigs[p.deduplicationKey].Value(); known != nil {
 		p = known
 	} else {
-		m.statsConfigs[p.deduplicationKey] = p
+		m.statsConfigs[p.deduplicationKey] = weak.Make(p)
 	}
 	return &Chain{meshMetrics: m, config: p, reportingInterval: interval}, unsupported
 }
@@ -580,6 +581,7 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 //     other's write.
 func (m *Mesh) removeIdleLocked(now time.Time, maxIdle time.Duration) {
 	m.lastIdleSweepTime = now
+	maps.DeleteFunc(m.statsConfigs, func(_ string, p weak.Pointer[statsConfig]) bool { return p.Value() == nil })
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
 	m.forEachCacheShard(func(sh *seriesCacheShard) {
 		last := sh.lastFoundEntry.Load()

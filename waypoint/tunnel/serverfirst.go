@@ -2,6 +2,7 @@ package tunnel
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"time"
 
@@ -27,6 +28,8 @@ type serverFirstDetector struct {
 	// lastProbed maps a filter chain name to the time of its last probe. A time
 	// in the future marks a server-first service.
 	lastProbed map[string]time.Time
+	// pruneAt is the size of lastProbed at which deleted chains are forgotten.
+	pruneAt int
 }
 
 const (
@@ -67,6 +70,7 @@ func (d *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 		d.lastProbed = map[string]time.Time{}
 	}
 	if !isServerFirst {
+		d.forgetDeletedLocked(func(name string) bool { return s.HTTPProxy.Clusters.Get(name) != nil })
 		d.lastProbed[chain.Name] = now
 	}
 	// Copy the attributes now, because a push may change them.
@@ -86,6 +90,16 @@ func (d *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 		r.Duration = telemetry.MillisOf(time.Since(now))
 		s.FailureLog.Diagnose(&diagnosis.Facts{Record: r, Cause: failures.ServerFirst})
 	})
+}
+
+// forgetDeletedLocked removes the chains that no longer exist, each time that
+// d.lastProbed has doubled.
+func (d *serverFirstDetector) forgetDeletedLocked(exists func(chain string) bool) {
+	if len(d.lastProbed) < d.pruneAt {
+		return
+	}
+	maps.DeleteFunc(d.lastProbed, func(chain string, _ time.Time) bool { return !exists(chain) })
+	d.pruneAt = 2*len(d.lastProbed) + 1
 }
 
 func (d *serverFirstDetector) recordProbe(chain string, at time.Time) {
