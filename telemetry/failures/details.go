@@ -80,6 +80,9 @@ type Failure struct {
 	// endpoint, a filter or the network. It has been sanitized with [Clean],
 	// and the request's header and query values have been removed.
 	Said string `json:"said,omitempty"`
+	// ZtunnelCertificateExpired is true if the endpoint is unreachable because its
+	// ztunnel has presented an expired certificate.
+	ZtunnelCertificateExpired bool `json:"ztunnel_certificate_expired,omitempty"`
 	// Held is not empty if the request used the last valid configuration of its
 	// Service instead of the newest. It is a clause that says why.
 	Held string `json:"held,omitempty"`

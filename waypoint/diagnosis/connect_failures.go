@@ -43,6 +43,8 @@ func (facts *Facts) diagnoseConnectFailure(f *failures.Failure) {
 		}
 	case errors.Is(facts.Err, syscall.ECONNREFUSED) && !throughTunnel:
 		facts.diagnoseClosedPort(f)
+	case throughTunnel && !withTLS && identity.IsExpired(facts.Err):
+		f.ZtunnelCertificateExpired = true
 	case connectErr.Step == "TLS" && withTLS:
 		f.Cause = classifyTLSError(facts.Err)
 		if verifyErr, ok := errors.AsType[*identity.VerifyError](facts.Err); ok {

@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"crypto/x509"
 	"errors"
 	"io"
 	"net/netip"
@@ -12,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
@@ -105,5 +107,24 @@ func TestGatewayDoesNotBlameTargetPort(t *testing.T) {
 	failure.Err = &cluster.ConnectError{Step: "dial", Err: syscall.ECONNREFUSED, Hop: 1}
 	if f := failure.DiagnoseFailure(); f.Cause != failures.EndpointUnreachable {
 		t.Errorf("cause = %s (%s), want endpoint_unreachable", f.Cause, f.Reason())
+	}
+}
+
+func TestExpiredCertificateOfZtunnelIsNamed(t *testing.T) {
+	pod := &compiled.Endpoint{
+		Address: netip.MustParseAddrPort("192.0.2.3:80"),
+		Weight:  1,
+		Hops:    []compiled.Hop{{Dial: "192.0.2.3:15008"}, {TLS: &compiled.ClientTLS{}}, {Connect: &compiled.ConnectRequest{}}},
+	}
+	expired := x509.CertificateInvalidError{Cert: &x509.Certificate{}, Reason: x509.Expired}
+	for err, want := range map[error]string{
+		&identity.VerifyError{Err: expired}: "Restart the ztunnel on its node",
+		io.EOF:                              "NetworkPolicy",
+	} {
+		failure := failureAt(t, pod, nil)
+		failure.Err = &cluster.ConnectError{Step: "TLS", Err: err}
+		if hint := failure.DiagnoseFailure().Hint(); !strings.Contains(hint, want) {
+			t.Errorf("%v: hint = %q, want %q in it", err, hint, want)
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -334,4 +335,11 @@ func formatSANs(c *x509.Certificate) string {
 		all = append(all[:maxNames:maxNames], "…")
 	}
 	return fmt.Sprintf("%q", all)
+}
+
+// IsExpired reports whether err rejects a peer's certificate because it has expired.
+func IsExpired(err error) bool {
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	// Go gives the same reason for a certificate that is not valid yet.
+	return ok && invalid.Reason == x509.Expired && time.Now().After(invalid.Cert.NotAfter)
 }
