@@ -113,8 +113,10 @@ func runInChroot(t *testing.T, root, version string) {
 // TestMakeImageCrossBuilds verifies that "make image" can build for another
 // architecture.
 func TestMakeImageCrossBuilds(t *testing.T) {
-	arch := linuxArchitectures(releasedTargets(t))
-	other := arch[len(arch)-1]
+	other := "arm64"
+	if runtime.GOARCH == other {
+		other = "amd64"
+	}
 	skopeo, dir := requireTool(t, "skopeo", "skopeo"), t.TempDir()
 	if out, err := runInDir(t, "..", nil, "make", "image", "ARCH="+other, "BIN="+dir); err != nil {
 		t.Fatalf("make image failed: %v\n%v", err, out)

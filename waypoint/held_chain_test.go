@@ -207,7 +207,8 @@ func (m *fakeMeshEnvironment) sumMetric(words ...string) (total int) {
 	response := httptest.NewRecorder()
 	m.server.MetricsRegistry().ProxyHandler().ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/", nil))
 	for line := range strings.Lines(response.Body.String()) {
-		if !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(line, w) }) {
+		lacksWord := slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(line, w) })
+		if !lacksWord && !strings.HasPrefix(line, "#") {
 			fields := strings.Fields(line)
 			total += testutil.Must(strconv.Atoi(fields[len(fields)-1]))
 		}

@@ -166,8 +166,8 @@ func TestIdleTunnelDetectsClientDisconnect(t *testing.T) {
 	for i, conn := range conns {
 		leave[i](conn)
 		testutil.Within(t, testutil.WaitLimit, func() error {
-			if n := c.conn.TunnelCount(); n != len(conns)-1-i {
-				return fmt.Errorf("%d streams are open, want %d", n, len(conns)-1-i)
+			if n := m.sumMetric("waypoint_hbone_streams_active "); n != len(conns)-1-i {
+				return fmt.Errorf("the proxy has %d open streams, want %d", n, len(conns)-1-i)
 			}
 			return nil
 		})
