@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/monotime"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h1"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
@@ -23,7 +24,7 @@ import (
 func (h *Host) OpenForwardProxyTunnel(
 	ctx context.Context, k *PoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
-	h.lastUsedNanos.Store(time.Now().UnixNano())
+	h.lastUsedNanos.Store(monotime.Nanos())
 	open := h.openHTTP1Tunnel
 	if h.usesHTTP2(message.HTTP2) {
 		open = h.openHTTP2Tunnel

@@ -5,10 +5,10 @@ import (
 	"math"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
 
+	"github.com/gowaypoint/gowaypoint/internal/monotime"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
@@ -35,7 +35,7 @@ func (h *Host) RecordLoadReport(f *header.Fields) bool {
 		return false
 	}
 	if w := weightFromReport(r, cfg); err == nil && w > 0 {
-		now := time.Now().UnixNano()
+		now := monotime.Nanos()
 		h.loadReportWeight.weight.Store(w)
 		h.loadReportWeight.lastReportNanos.Store(now)
 		h.loadReportWeight.firstReportNanos.CompareAndSwap(0, now)
@@ -75,10 +75,10 @@ func (w *orcaHostWeight) getWeightIfValid(now int64, cfg *compiled.LoadReportCon
 }
 
 // loadReportWeightCache caches the load-based weights of the hosts in a
-// balancer. The first pick after nextRecomputeUnixNano recomputes them.
+// balancer. The first pick after nextRecomputeNanos recomputes them.
 type loadReportWeightCache struct {
-	nextRecomputeUnixNano atomic.Int64
-	weights               atomic.Pointer[[]uint16] // in host order; nil if all are equal
+	nextRecomputeNanos atomic.Int64
+	weights            atomic.Pointer[[]uint16] // in host order; nil if all are equal
 }
 
 // pickByLoadReportWeight picks a host by weighted round robin, with weights
@@ -90,9 +90,9 @@ type loadReportWeightCache struct {
 // The host with the highest weight is never skipped, so one call examines each
 // host at most once.
 func (b *balancer) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
-	now := time.Now().UnixNano()
-	due := b.orcaWeights.nextRecomputeUnixNano.Load()
-	if now >= due && b.orcaWeights.nextRecomputeUnixNano.CompareAndSwap(due, now+int64(cfg.Update)) {
+	now := monotime.Nanos()
+	due := b.orcaWeights.nextRecomputeNanos.Load()
+	if now >= due && b.orcaWeights.nextRecomputeNanos.CompareAndSwap(due, now+int64(cfg.Update)) {
 		b.orcaWeights.weights.Store(computeLoadWeights(b.hosts, now, cfg))
 	}
 	weights := b.orcaWeights.weights.Load()

@@ -3,6 +3,7 @@ package tcpproxy
 import (
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/monotime"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
@@ -65,7 +66,7 @@ func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (st
 		return 0
 	})
 	g.start(tcp.IdleTimeout, func() time.Duration {
-		remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActiveNanos.Load()))
+		remaining := tcp.IdleTimeout - monotime.Since(s.lastActiveNanos.Load())
 		if remaining <= 0 {
 			s.abort(&reasonIdleTimeout)
 		}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/monotime"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -164,7 +165,7 @@ func TestRequestsFlowWhileScriptRunsAway(t *testing.T) {
 		end`)
 	ls := f.defaultScript
 	ls.timeLimit = time.Hour
-	ls.slowCalls.runawayUntil.Store(time.Now().Add(time.Hour).UnixNano())
+	ls.slowCalls.runawayUntil.Store(monotime.Nanos() + int64(time.Hour))
 	const extra = 3
 	statuses := make(chan int)
 	for range len(ls.luaStates) - 1 + extra {

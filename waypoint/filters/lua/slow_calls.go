@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/monotime"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
@@ -40,7 +41,7 @@ var errTooManySlowCalls = errors.New("too many calls of the script are running f
 type slowCalls struct {
 	count atomic.Int32
 	cpus  chan struct{} // has an element for each slow call that is running
-	// runawayUntil is the end of the runawayPeriod in Unix nanoseconds.
+	// runawayUntil is the end of the runawayPeriod, as a result of [monotime.Nanos].
 	runawayUntil atomic.Int64
 }
 
@@ -88,14 +89,14 @@ func (l *stateLock) Unlock() {
 func (l *stateLock) onTick(used, limit time.Duration) {
 	slow := &l.script.slowCalls
 	if used > limit/2 {
-		slow.runawayUntil.Store(time.Now().Add(runawayPeriod).UnixNano())
+		slow.runawayUntil.Store(monotime.Nanos() + int64(runawayPeriod))
 	}
 	others := slow.count.Load()
 	if l.slowCallDone != nil || used < furtherSlowCallTime || (others == 0 && used < slowCallTime) {
 		return
 	}
 	if int(others) == len(l.script.luaStates)-1 {
-		if time.Now().UnixNano() < slow.runawayUntil.Load() {
+		if monotime.Nanos() < slow.runawayUntil.Load() {
 			vm.AbortScript(errTooManySlowCalls)
 		}
 		return

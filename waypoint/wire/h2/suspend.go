@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/monotime"
 )
 
 // idleHandlerState tracks whether a stream's handler is suspended, which means
@@ -23,9 +25,9 @@ type idleHandlerState struct {
 	hasOwner           bool          // Stream.userData is a TunnelOwner
 	resumeHandler      func()        // non-nil while suspended
 	idleTimeout        time.Duration // set by SetIdleTimeout; 0 means none
-	// idleSinceUnixNanos is the time, in Unix nanoseconds, at which SuspendIdle
+	// idleSinceNanos is the time, from [monotime.Nanos], at which SuspendIdle
 	// first found the handler waiting.
-	idleSinceUnixNanos int64
+	idleSinceNanos int64
 	// suspendCount counts the goroutines on which the handler was suspended,
 	// and handlerReturnCount those that have returned from the handler. The
 	// last goroutine to return finishes the stream.
@@ -156,18 +158,18 @@ func (c *Conn) SuspendIdle() (suspended, resumed int, nextTimeout time.Duration)
 	c.mu.Lock()
 	list := slices.Collect(maps.Values(c.streams))
 	c.mu.Unlock()
-	now := time.Now().UnixNano()
+	now := monotime.Nanos()
 	for _, s := range list {
 		r := &s.recv
 		r.mu.Lock()
 		p := &r.handlerSuspension
 		if p.waitingForPeerData && !p.wasIdle {
-			p.idleSinceUnixNanos = now
+			p.idleSinceNanos = now
 		}
 		idle := false
 		if (p.waitingForPeerData || p.resumeHandler != nil) && p.idleTimeout > 0 &&
 			r.bodyQueue.queuedBytes == 0 && !r.readClosed {
-			left := p.idleTimeout - time.Duration(now-p.idleSinceUnixNanos)
+			left := p.idleTimeout - time.Duration(now-p.idleSinceNanos)
 			idle = left <= 0
 			if !idle && (nextTimeout == 0 || left < nextTimeout) {
 				nextTimeout = left
