@@ -68,7 +68,7 @@
 //	GOWAYPOINT_LAB_CACHE      directory in which build.sh caches the control plane (~/.cache/gowaypoint-lab)
 //	GOWAYPOINT_LAB_NEWEST     if not empty, build the newest Kubernetes even if micromamba can install one
 //	GOWAYPOINT_LAB_ISTIO      Istio release to install instead of the version in go.mod
-//	GOWAYPOINT_LAB_ALL_STATES if not empty, also run the steps and states that are too slow for CI
+//	GOWAYPOINT_LAB_ALL_STATES if not empty, also run the steps that are too slow for CI
 //	GOWAYPOINT_LAB_WAYPOINT   static waypoint binary to test instead of cmd/waypoint
 //	GOWAYPOINT_LAB_ZTUNNEL    real ztunnel binary to use instead of package ztun
 //	GOWAYPOINT_LAB_ARTIFACTS  directory to which all logs are copied

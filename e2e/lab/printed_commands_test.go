@@ -202,7 +202,7 @@ func (p *printedCommandsTest) testPlans(ctx context.Context, t *testing.T) {
 	)
 	p.run(ctx, t, "waypoint apply --canary 10% --image "+WaypointImage+account+toShell, "0")
 	p.run(ctx, t, "waypoint status -n hints default-waypoint", "0", "sends 10% of its connections")
-	runLong(t, "canary", func(t *testing.T) {
+	t.Run("canary", func(t *testing.T) {
 		p.run(ctx, t, "waypoint canary 100%"+account+toShell, "0")
 		p.expectWaypoint(ctx, t, "default-waypoint")
 		p.run(ctx, t, "waypoint canary 0%"+account+toShell, "0")

@@ -109,8 +109,6 @@ spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, p
 // A meshState is one row of [meshTest.testStates].
 type meshState struct {
 	name string
-	// quick selects the state for every run. All states take too long for CI.
-	quick bool
 	// setup starts from a namespace that uses a waypoint and has no policy. undo
 	// reverts what the shell function reset does not.
 	setup, undo string
@@ -135,7 +133,6 @@ const (
 // client gets what the policies specify.
 var statusStates = []meshState{
 	{
-		quick:  true,
 		name:   "policy on the Service",
 		setup:  "read_only",
 		before: enforced,
@@ -180,7 +177,6 @@ var statusStates = []meshState{
 		setup:  `read_only; service db '' tcp; policy db "$(on Service db), rules: [{from: [{source: {namespaces: [a]}}]}]"`,
 	},
 	{
-		quick:  true,
 		name:   "dry run",
 		before: enforced,
 		output: "as a dry run",
@@ -212,7 +208,6 @@ var statusStates = []meshState{
 		output:  "sends 50%",
 	},
 	{
-		quick:   true,
 		name:    "user of one namespace",
 		setup:   "read_only",
 		before:  enforced,
@@ -220,7 +215,6 @@ var statusStates = []meshState{
 		output:  "passed the checks that could run",
 	},
 	{
-		quick:   true,
 		name:    "shared waypoint",
 		setup:   "read_only; use shared infra",
 		before:  enforced,
@@ -261,7 +255,6 @@ var statusStates = []meshState{
 		output:  "in namespace states uses the waypoint: no",
 	},
 	{
-		quick:  true,
 		name:   "typo in the Service's label",
 		before: unenforced,
 		exit:   1,
@@ -276,7 +269,6 @@ var statusStates = []meshState{
 		output: "does not use a waypoint",
 	},
 	{
-		quick:  true,
 		name:   "typo in the target",
 		setup:  `policy read "$(on Service carts), $GET"`,
 		before: unenforced,
@@ -326,7 +318,6 @@ var statusStates = []meshState{
 		setup:  `policy all "$(on Service cart), rules: [{}]"; pods DENY "principals: [$SA/client]"`,
 	},
 	{
-		quick:  true,
 		name:   "canary without the policy",
 		canary: true,
 		before: unenforced,
@@ -384,7 +375,6 @@ var statusStates = []meshState{
 		output:   "is headless",
 	},
 	{
-		quick:  true,
 		name:   "pods deny the waypoint",
 		setup:  `read_only; pods ALLOW "principals: [$SA/second]"`,
 		before: outage,
@@ -399,7 +389,6 @@ var statusStates = []meshState{
 		output: "ztunnel cannot inspect HTTP",
 	},
 	{
-		quick:  true,
 		name:   "unknown CUSTOM provider",
 		before: "403 403",
 		exit:   1,
@@ -437,7 +426,6 @@ var statusStates = []meshState{
 // client then gets what the policies specify.
 var commandStates = []meshState{
 	{
-		quick:   true,
 		name:    "move with a policy on the Gateway",
 		setup:   `policy read "$(on Gateway waypoint), $GET"`,
 		before:  enforced,
@@ -445,7 +433,6 @@ var commandStates = []meshState{
 		output:  "verified: waypoint states/second handled",
 	},
 	{
-		quick:   true,
 		name:    "move to a waypoint that the pods deny",
 		setup:   `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before:  enforced,
@@ -454,7 +441,6 @@ var commandStates = []meshState{
 		output:  "to fix: kubectl patch",
 	},
 	{
-		quick:   true,
 		name:    "move to a denied waypoint with the printed fix",
 		setup:   `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before:  enforced,
@@ -462,7 +448,6 @@ var commandStates = []meshState{
 		command: `eval "$(move canary 100% --name second | sed -n 's/^# to fix: //p')"; move canary 100% --name second`,
 	},
 	{
-		quick:   true,
 		name:    "move to a denied waypoint with force",
 		setup:   `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before:  enforced,
@@ -487,7 +472,6 @@ var commandStates = []meshState{
 		command: "move canary 100% --name second --verify 0 -o json",
 	},
 	{
-		quick:   true,
 		name:    "repair after a sync",
 		setup:   "synced",
 		before:  unenforced,
@@ -528,7 +512,6 @@ var commandStates = []meshState{
 		output:  "DENIED -> ALLOWED",
 	},
 	{
-		quick:   true,
 		name:    "delete a shared waypoint",
 		setup:   "read_only; use shared infra",
 		before:  enforced,
@@ -561,7 +544,7 @@ func (mt *meshTest) testStates(ctx context.Context, t *testing.T) {
 		kubectl wait -n ${d%/*} --for=create deployment/${d#*/}; kubectl rollout status -n ${d%/*} deployment/${d#*/}; done`)
 	shell(t, "share $ALL")
 	for _, state := range slices.Concat(statusStates, commandStates) {
-		if (state.canary && mt.release != "") || (!state.quick && !isLongRun()) {
+		if state.canary && mt.release != "" {
 			continue
 		}
 		t.Run(state.name, func(t *testing.T) {

@@ -91,19 +91,9 @@ func TestWaypoint(t *testing.T) {
 		{"certificates rotate while requests flow", mt.testCertificateRotation},
 		{"the access logs contain no errors", mt.testAccessLogsHaveNoErrors},
 		{"Envoy is replaced and restored while requests flow", mt.testSwitchFromEnvoy},
-		{"waypoint switch verifies or restores", mt.testSwitchCommand},
-		{"waypoint switch judges each client", mt.testSwitchTraffic},
-		{"Helm and kubectl apply keep their objects", mt.testOwnership},
-		{"a service account gets a waypoint of its own", mt.testRolloutToDedicatedWaypoint},
-		{"no order of commands lets a forbidden request through", mt.testNoCommandOrderBypassesPolicy},
-		{"the commands operate a waypoint whose pods start slowly or fail", mt.testOperatorCommands},
-		{"the commands report what a client sees", mt.testStates},
-		{"the policy tools predict what a client gets", mt.testPolicyToolsOnCluster},
-		{"the printed kubectl commands work", mt.testPrintedCommands},
 	}
 	if isLongRun() {
-		steps = append(steps, step{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
-			step{"an account's waypoint survives later changes", mt.testAccounts})
+		steps = append(steps, mt.commandSteps()...)
 	}
 	steps = append(steps, []step{
 		{"the API server accepts the chart's manifests", mt.testChartIsAccepted},
@@ -117,5 +107,23 @@ func TestWaypoint(t *testing.T) {
 	}
 	for _, step := range steps {
 		t.Run(step.name, func(t *testing.T) { step.run(ctx, t) })
+	}
+}
+
+// commandSteps returns the steps that test the cluster commands in depth. They take
+// too long for CI.
+func (mt *meshTest) commandSteps() []step {
+	return []step{
+		{"waypoint switch verifies or restores", mt.testSwitchCommand},
+		{"waypoint switch judges each client", mt.testSwitchTraffic},
+		{"Helm and kubectl apply keep their objects", mt.testOwnership},
+		{"a service account gets a waypoint of its own", mt.testRolloutToDedicatedWaypoint},
+		{"no order of commands lets a forbidden request through", mt.testNoCommandOrderBypassesPolicy},
+		{"the commands operate a waypoint whose pods start slowly or fail", mt.testOperatorCommands},
+		{"the commands report what a client sees", mt.testStates},
+		{"the policy tools predict what a client gets", mt.testPolicyToolsOnCluster},
+		{"the printed kubectl commands work", mt.testPrintedCommands},
+		{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
+		{"an account's waypoint survives later changes", mt.testAccounts},
 	}
 }

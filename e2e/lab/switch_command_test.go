@@ -92,9 +92,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 	t.Run("blocked preflight", func(t *testing.T) {
 		s.addFilter(ctx, t, unsupportedFilter, "cdn_loop")
 		s.run(ctx, t, toOurs, "2", "fails closed", "was not changed")
-		if isLongRun() {
-			s.run(ctx, t, "waypoint switch -A --dry-run --image "+WaypointImage, "2", "# swap/waypoint: cannot switch", "No waypoint was changed")
-		}
+		s.run(ctx, t, "waypoint switch -A --dry-run --image "+WaypointImage, "2", "# swap/waypoint: cannot switch", "No waypoint was changed")
 		s.expect(ctx, t, "Envoy", "")
 	})
 	t.Run("bad image", func(t *testing.T) {
@@ -118,7 +116,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 		s.run(ctx, t, command+"--verify 1s -o json --image "+SlowWaypointImage, "0", `"applied": true`, `"verification": "verified: `)
 		s.expect(ctx, t, "gowaypoint", SlowWaypointImage)
 	})
-	runLong(t, "revert with a Go filter", func(t *testing.T) {
+	t.Run("revert with a Go filter", func(t *testing.T) {
 		mt.applyManifestsWithCleanup(ctx, t, rateLimitPluginYAML)
 		s.run(ctx, t, command+"--revert", "2", "Envoy cannot run the Go filter of WasmPlugin swap/limit")
 		s.expect(ctx, t, "gowaypoint", SlowWaypointImage)
@@ -127,17 +125,17 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 		s.run(ctx, t, command+"--verify 1s --revert", "0", "\nverified: waypoint swap/waypoint runs Envoy in 1 of 1 pods\n")
 		s.expect(ctx, t, "Envoy", "")
 	})
-	runLong(t, "dry run", func(t *testing.T) {
+	t.Run("dry run", func(t *testing.T) {
 		s.run(ctx, t, toOurs+" --dry-run", "0", "is managed by Flux", "proxyImage: "+WaypointImage)
 		s.expect(ctx, t, "Envoy", "")
 	})
-	runLong(t, "image of Envoy", func(t *testing.T) {
+	t.Run("image of Envoy", func(t *testing.T) {
 		const envoyImage = "gowaypoint.lab/envoy:mirror"
 		defer mt.PodRunner.AddImage(envoyImage, envoy)()
 		s.run(ctx, t, command+"--verify 0 --image "+envoyImage, "255", "does not run gowaypoint", restored)
 		s.expect(ctx, t, "Envoy", "")
 	})
-	runLong(t, "closed terminal", func(t *testing.T) { s.interrupt(ctx, t, "HUP") })
+	t.Run("closed terminal", func(t *testing.T) { s.interrupt(ctx, t, "HUP") })
 	load.stopAndCheck(t)
 
 	t.Run("failing traffic", func(t *testing.T) {
@@ -146,7 +144,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 		s.run(ctx, t, toOurs, "255", "swap.swap.svc.cluster.local", " unsuccessful before, ", restored, "with --verify 0")
 		s.expect(ctx, t, "Envoy", "")
 	})
-	runLong(t, "commands of status, a refusal and a dry run", func(t *testing.T) {
+	t.Run("commands of status, a refusal and a dry run", func(t *testing.T) {
 		s.run(ctx, t, `kubectl patch gateway.gateway.networking.k8s.io waypoint -n swap --type merge -p `+
 			`'{"spec":{"infrastructure":{"annotations":{"sidecar.istio.io/proxyImage":"`+WaypointImage+`"}}}}'`, "0")
 		s.run(ctx, t, "waypoint status -n swap", "1", "in spec.infrastructure, where istiod ignores it")
@@ -181,13 +179,6 @@ func (s *switchTest) bindDocumentedRole(ctx context.Context, t *testing.T) strin
 	s.applyManifestsWithCleanup(ctx, t, docManifestPattern.FindStringSubmatch(section)[1])
 	s.run(ctx, t, hintedCommand(t, string(page), "create clusterrolebinding"), "0")
 	return " --kubectl kubectl,--as,system:serviceaccount:ci:deployer"
-}
-
-// runLong runs a subtest that takes too long for CI.
-func runLong(t *testing.T, name string, test func(*testing.T)) {
-	if isLongRun() {
-		t.Run(name, test)
-	}
 }
 
 // interrupt sends the named signal to a switch whose new pod is ready, and checks

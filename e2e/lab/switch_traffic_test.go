@@ -90,7 +90,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 		repeat(t, 2*time.Second, small)
 		s.run(ctx, t, toOurs+"small", "255", "staff.small.svc.cluster.local from small/billing: 0.0% of ", restored)
 	})
-	runLong(t, "unchanged traffic", func(t *testing.T) {
+	t.Run("unchanged traffic", func(t *testing.T) {
 		s := mt.startTrafficTest(ctx, t, "same", "")
 		repeat(t, 60*time.Millisecond, s.get(ctx, t, "web", "split", "/hello", 200))
 		repeat(t, 300*time.Millisecond, s.get(ctx, t, "web", "split", "/favicon.ico", 404))
@@ -115,7 +115,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 			t.Error("switch reported requests without a route as new failures, want them compared with the baseline")
 		}
 	})
-	runLong(t, "denials become successes, and traffic stops during a revert", func(t *testing.T) {
+	t.Run("denials become successes, and traffic stops during a revert", func(t *testing.T) {
 		s := mt.startTrafficTest(ctx, t, "open", passwordForEnvoy)
 		public := s.get(ctx, t, "web", "cart", "/hello", 200)
 		stopPublic := repeat(t, 50*time.Millisecond, public)
@@ -138,7 +138,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 			t.Error("switch reported that an idle Envoy lacks the metric, want no such warning")
 		}
 	})
-	runLong(t, "rare 401s become successes", func(t *testing.T) {
+	t.Run("rare 401s become successes", func(t *testing.T) {
 		for namespace, doubt := range map[string]string{"rare": "from rare/web: status 401", "rare-plain": "lacks the metric"} {
 			t.Run(namespace, func(t *testing.T) {
 				s := mt.startTrafficTest(ctx, t, namespace, passwordForEnvoy)
@@ -151,7 +151,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 			})
 		}
 	})
-	runLong(t, "Envoy without the metric", func(t *testing.T) {
+	t.Run("Envoy without the metric", func(t *testing.T) {
 		s := mt.startTrafficTest(ctx, t, "swap-plain",
 			"---"+strings.Replace(fmt.Sprintf(switchFilterYAML, ffiFilter), "namespace: swap", "namespace: default", 1))
 		repeat(t, 20*time.Millisecond, s.get(ctx, t, "web", "cart", "/hello", 200))
