@@ -108,7 +108,10 @@ func (a *accountTest) awaitEcho(service string) {
 	testutil.NoError(a.t, err)
 	dialer := a.dialer()
 	testutil.Within(a.t, 30*time.Second, func() error {
-		conn, err := dialer.Connect(a.ctx, address)
+		// Until ztunnel knows a new Service, a connection to it hangs.
+		ctx, cancel := context.WithTimeout(a.ctx, 5*time.Second)
+		defer cancel()
+		conn, err := dialer.Connect(ctx, address)
 		if err != nil {
 			return err
 		}
@@ -193,6 +196,7 @@ func (a *accountTest) tcpCache() {
 	const closed = "port 9000 of Service tcp-cache/cache is closed to every client"
 	a.run(`enroll; own cart; guard cart-waypoint
 		object v1 Service cache "selector: {app: cart}, ports: [{name: tcp, port: 9000, targetPort: 5001}]"`, 0)
+	a.await("cart", enforced)
 	a.awaitEcho("cache")
 	a.run("w status cart-waypoint", 1, "The repair needs --force", closed)
 	a.run("own cart", 2, closed, "give it the label istio.io/use-waypoint=waypoint")
