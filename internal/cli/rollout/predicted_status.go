@@ -137,7 +137,8 @@ func (sn *Snapshot) withObjects(s objectSet) *Snapshot {
 		next.Namespace = *namespace
 	}
 	modeled := []*[]kubeObject{
-		&next.Pods, &next.Services, &next.entries, &next.gateways, &next.policies, &next.extensionResources, &next.routing,
+		&next.Pods, &next.Services, &next.entries, &next.gateways,
+		&next.policies, &next.extensionResources, &next.routing,
 	}
 	for _, list := range modeled {
 		*list = nil
