@@ -28,8 +28,9 @@ import (
 // exceptions, which concern plugins, see lastgood_extensions.go and
 // [keptFilters].
 //
-// This file holds whole chains, held_routes.go holds single routes, and
-// held_filters.go adds the newest policies.
+// This file holds whole chains, held_routes.go holds single routes,
+// held_filters.go adds the newest policies, and held_loading.go covers the time
+// while a plugin loads.
 
 // A chainVersion is a version of a filter chain that can serve in place of a later
 // one.
@@ -55,6 +56,9 @@ type chainHold struct {
 	// since the given time.
 	awaitedPlugin string
 	since         time.Time
+	// served is the version that serves during that wait. Its routes may rely on
+	// the plugin, so it is not used if the plugin fails to load.
+	served *chainVersion
 	// staleClusters names the clusters that only the earlier version uses.
 	staleClusters []string
 }
@@ -193,49 +197,6 @@ func (ch *compiledChain) mustWaitFor(x invalidExtension) bool {
 	return !wasInvalid && losesCheck(ch.lastValid.filters, ch.filters)
 }
 
-// awaitPlugins decides how ch serves while the next version of a plugin loads.
-// Normally the previous version stands in, and routes and policies update at once.
-// If other extensions change too, they may rely on the next version, so they wait.
-func (co *compilation) awaitPlugins(ch, last *compiledChain) {
-	old := ch.lastValid.filters
-	if onlyPoliciesChanged(old, ch.filters) && !last.isStoppedByMistake() {
-		return
-	}
-	// New policies may rely on a new extension, so they wait with it.
-	if !addsExtension(old, ch.filters) {
-		hold := &chainHold{awaitedPlugin: ch.loadingPlugins[0].Name, since: time.Now()}
-		if last.hold != nil && last.hold.mistake == nil {
-			hold.since = last.hold.since
-		}
-		err := co.holdAll(ch, hold)
-		if err == nil {
-			return
-		}
-		if !changesInputs(old, ch.filters) {
-			// The update has a new check, which must not wait.
-			ch.failClosed(cannotHoldError(errPluginIsLoading, err))
-			return
-		}
-	}
-	ch.pendingResources = ch.loadingPlugins
-	ch.failWhileLoading()
-}
-
-// isStoppedByMistake reports whether an invalid extension has kept the edits in
-// ch from serving. They must not start to serve behind a stand-in.
-func (ch *compiledChain) isStoppedByMistake() bool {
-	if ch.holdsAllRequests() {
-		return true
-	}
-	return ch.runtimeChain.ConfigErr != nil && len(ch.invalidExtensions) > 0
-}
-
-var errPluginIsLoading = errors.New("a plugin is still loading")
-
-func (ch *compiledChain) failWhileLoading() {
-	ch.failClosed(cmp.Or(ch.runtimeChain.ConfigErr, errPluginIsLoading))
-}
-
 func cannotHoldError(mistake, cause error) error {
 	return fmt.Errorf("%w; the last valid version cannot serve instead, because %w", mistake, cause)
 }
@@ -243,16 +204,26 @@ func cannotHoldError(mistake, cause error) error {
 // holdAll makes the last valid version serve all requests of ch. It returns an
 // error, and changes nothing, if that version would skip a new check.
 func (co *compilation) holdAll(ch *compiledChain, hold *chainHold) error {
-	newest := ch.version().decode()
-	kept, err := co.compileKept(ch.lastValid, ch, newest)
+	kept, err := co.holdAllAt(ch.lastValid, ch, hold)
 	if err != nil {
 		return err
 	}
+	ch.lastValid = kept
+	return nil
+}
+
+// holdAllAt is like holdAll for the version old. It returns old with the newest JWT
+// keys and plugins.
+func (co *compilation) holdAllAt(old *chainVersion, ch *compiledChain, hold *chainHold) (*chainVersion, error) {
+	newest := ch.version().decode()
+	kept, err := co.compileKept(old, ch, newest)
+	if err != nil {
+		return nil, err
+	}
 	if name, ok := kept.findNewInvalidScript(ch, newest); ok {
-		return newExtensionError(name)
+		return nil, newExtensionError(name)
 	}
 	ch.hold = hold
-	ch.lastValid = kept.version
 	ch.pendingResources = nil
 	ch.reportNotes = slices.DeleteFunc(ch.reportNotes, func(n Note) bool { return n.SkippedPlugin != "" })
 	ch.adopt(kept, kept.clusterNames)
@@ -261,7 +232,7 @@ func (co *compilation) holdAll(ch *compiledChain, hold *chainHold) error {
 	}
 	ch.runtimeChain = kept.runtimeChain
 	ch.routeErr = firstRouteError(kept.runtimeChain.HTTP)
-	return nil
+	return kept.version, nil
 }
 
 // A keptChain is an earlier version of a chain, compiled with the newest policies.
