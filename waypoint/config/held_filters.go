@@ -45,7 +45,7 @@ func keepFilters(
 			if isNew && v.isInvalidGuard() {
 				return keptFilters{}, newExtensionError(v.name)
 			}
-			if !isNew && updatesPlugins && v.discovered && old[at].discovered && v.disabled == old[at].disabled {
+			if !isNew && updatesPlugins && v.isPluginUpdateOf(old[at]) {
 				kept.updated[at] = v
 			}
 		case !v.isPolicy() && !v.isCheck(): // it waits
@@ -133,6 +133,14 @@ func (v *filterVersion) isPolicy() bool {
 func (v *filterVersion) isCheck() bool {
 	return v.filter != nil && v.canRun() && !v.isPolicy() &&
 		filterRole(v.decoded.TypeName) == filterRoleAccessControl
+}
+
+// isPluginUpdateOf reports whether v and old, its counterpart, are versions of a
+// plugin from ECDS. The script of a TrafficExtension also comes from ECDS, but it
+// is not a plugin, and runs only with the routes of its own version.
+func (v *filterVersion) isPluginUpdateOf(old *filterVersion) bool {
+	isPlugin := func(w *filterVersion) bool { return w.discovered && w.decoded.TypeName == typeWasmFilter }
+	return isPlugin(v) && isPlugin(old) && v.disabled == old.disabled
 }
 
 // isInvalidGuard reports whether v is an invalid extension that must not be skipped.

@@ -37,16 +37,13 @@ func (co *compilation) awaitPlugins(ch, last *compiledChain) {
 // ECDS that have finished loading. Plugins that are updated together then switch
 // together, because a check may have moved from one to another.
 func withEarlierPlugins(old, newest []*filterVersion) []*filterVersion {
-	isLoadedPlugin := func(v *filterVersion) bool {
-		return v.discovered && v.decoded.TypeName == typeWasmFilter && v.canRun()
-	}
 	filters := slices.Clone(newest)
 	for i, at := range pairFilters(old, newest) {
 		if at == noCounterpart {
 			continue
 		}
 		v, was := newest[i], old[at]
-		if isLoadedPlugin(v) && isLoadedPlugin(was) && v.disabled == was.disabled && !v.isSameAs(was) {
+		if v.isPluginUpdateOf(was) && v.canRun() && was.canRun() && !v.isSameAs(was) {
 			filters[i] = was
 		}
 	}
