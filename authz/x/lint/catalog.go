@@ -32,6 +32,7 @@ func AllRuleDefinitions() []RuleDefinition {
 		{"shadowed-rule", Warning, "a rule is redundant because another rule with the same action matches all of its requests"},
 		{"deny-covers-allow", Warning, "a DENY rule denies every request that an ALLOW rule allows"},
 		{"perhaps-shadowed", Info, "a rule is redundant, but it takes several other rules, or a comparison of different fields or patterns, to see that"},
+		{"overlap-limit", Info, "a limit ended the search for redundant rules, so lint may have missed some"},
 
 		{"principal-form", Error, "a principal does not have the form TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT"},
 		{"name-form", Error, "a namespace or service account name is invalid"},

@@ -195,6 +195,9 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, list valueList, field str
 		if wide == narrow {
 			return true
 		}
+		if p.reach.ztunnel && differsAtZtunnel(list.field.With([]string{wide}, nil)) {
+			return false
+		}
 		c := l.prover()
 		return c.valuesCover(list.only(wide), list.only(narrow)) && c.canMatchValues(list.only(narrow))
 	}

@@ -3,6 +3,7 @@ package lint
 import (
 	"fmt"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
@@ -62,7 +63,26 @@ func (p *lintedPolicy) targetsWithin(o *lintedPolicy) bool {
 			return false
 		}
 	}
+	for i := range p.canaryTargets {
+		if !p.canaryTargets[i].IsSelectedBy(o.Namespace, o.Spec) {
+			return false
+		}
+	}
 	return len(p.certainTargets) > 0
+}
+
+// atCanaryWaypoints returns a copy of each of targets that is a Service with a
+// canary waypoint, with that waypoint in place of its own.
+func atCanaryWaypoints(set *manifest.Set, targets []manifest.Target) (copies []manifest.Target) {
+	for _, t := range targets {
+		for _, service := range t.Objects {
+			if canary := set.CanaryWaypoint(service); canary != nil {
+				t.Gateway = istio.Object{Namespace: canary.Namespace, Name: canary.Name}
+				copies = append(copies, t)
+			}
+		}
+	}
+	return copies
 }
 
 // actionKey returns a key made of p's action, dry-run flag and provider. A

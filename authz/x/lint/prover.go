@@ -58,6 +58,14 @@ func (l *linter) prover() *prover {
 	return l.currentProver
 }
 
+// countAbandonedProofs returns the number of proofs that were too hard so far.
+func (l *linter) countAbandonedProofs() int {
+	if l.currentProver != nil && l.currentProver.Err() != nil {
+		return l.abandonedProofs + 1
+	}
+	return l.abandonedProofs
+}
+
 // isImpossible reports whether no request satisfies all conditions.
 func (c *prover) isImpossible(conditions ...solver.Formula) bool {
 	if slices.Contains(conditions, unprovable) {
@@ -110,6 +118,15 @@ func (c *prover) matchesValues(v valueList) solver.Formula {
 func dependsOnIstioVersion(t dnf.Constraint) bool {
 	hasLowerCase := func(method string) bool { return method != strings.ToUpper(method) }
 	return t.Attribute.Kind == dnf.Method && slices.ContainsFunc(slices.Concat(t.Values, t.NotValues), hasLowerCase)
+}
+
+// differsAtZtunnel reports whether t has a namespace with an inner or a second
+// wildcard. The solver expands that as Envoy does, but ztunnel takes it literally.
+func differsAtZtunnel(t dnf.Constraint) bool {
+	hasInnerWildcard := func(v string) bool {
+		return strings.Count(v, "*") > 1 || strings.Contains(strings.Trim(v, "*"), "*")
+	}
+	return canonicalFieldName(&t) == "namespaces" && slices.ContainsFunc(slices.Concat(t.Values, t.NotValues), hasInnerWildcard)
 }
 
 // valuesCover reports whether wide matches every request that narrow matches.
@@ -244,6 +261,9 @@ func (c *prover) matchesRule(r policyRule, e enforcement) solver.Formula {
 func (c *prover) compileRule(r policyRule, e enforcement) solver.Formula {
 	for _, alternative := range r.alternatives() {
 		if slices.ContainsFunc(alternative.Constraints, dependsOnIstioVersion) {
+			return unprovable
+		}
+		if e == forZtunnel && slices.ContainsFunc(alternative.Constraints, differsAtZtunnel) {
 			return unprovable
 		}
 	}

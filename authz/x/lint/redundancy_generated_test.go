@@ -372,19 +372,22 @@ func TestFindingsAboutOverlap(t *testing.T) {
 		"an issuer is no prefix": {onCart, "DENY", []string{
 			from(`requestPrincipals: ["https://sso.example/realms/*"]`), from(`requestPrincipals: ["https://sso.example/realms/guests/*"]`),
 		}, "", ""},
-		"issuers in one list":      {onCart, "DENY", []string{from(`requestPrincipals: ["sso/a/*", "sso/a/b/*"]`)}, "", ""},
-		"equivalent values":        {onCart, "DENY", []string{to(`hosts: [a.example, A.example]`)}, "info duplicate-value", ""},
-		"prefix before *":          {onCart, "DENY", []string{to(`paths: ["/*", "*"]`)}, "info duplicate-value", ""},
-		"only HTTP ports":          {onCart, "ALLOW", httpCoversWeb, "info perhaps-shadowed", ""},
-		"a TCP port":               {onDB, "ALLOW", httpCoversWeb, "", ""},
-		"unknown ports":            {unknown, "ALLOW", httpCoversWeb, "", ""},
-		"cover is dropped for TCP": {onDB, "ALLOW", droppedForTCP, "", ""},
-		"cover needs no TCP":       {onCart, "ALLOW", droppedForTCP, "warning shadowed-rule", ""},
-		"aliases at a waypoint":    {onCart, "DENY", aliases, "warning shadowed-rule", ""},
-		"aliases at ztunnel":       {onPods, "DENY", aliases, "", ""},
-		"method in lower case":     {onCart, "DENY", []string{to("methods: [get]"), to("methods: [GET]")}, "", ""},
-		"cover is not evident":     {onCart, "DENY", []string{to(`paths: ["/a/{**}"]`), to(`paths: ["/a/{*}"]`)}, "info perhaps-shadowed", ""},
-		"conflict is not evident":  {onCart, "DENY", []string{to(`paths: ["/a/{*}"], notPaths: ["/a/{**}"]`)}, "info matches-nothing", "or remove this rule"},
+		"issuers in one list":          {onCart, "DENY", []string{from(`requestPrincipals: ["sso/a/*", "sso/a/b/*"]`)}, "", ""},
+		"equivalent values":            {onCart, "DENY", []string{to(`hosts: [a.example, A.example]`)}, "info duplicate-value", ""},
+		"prefix before *":              {onCart, "DENY", []string{to(`paths: ["/*", "*"]`)}, "info duplicate-value", ""},
+		"only HTTP ports":              {onCart, "ALLOW", httpCoversWeb, "info perhaps-shadowed", ""},
+		"a TCP port":                   {onDB, "ALLOW", httpCoversWeb, "", ""},
+		"unknown ports":                {unknown, "ALLOW", httpCoversWeb, "", ""},
+		"cover is dropped for TCP":     {onDB, "ALLOW", droppedForTCP, "", ""},
+		"cover needs no TCP":           {onCart, "ALLOW", droppedForTCP, "warning shadowed-rule", ""},
+		"aliases at a waypoint":        {onCart, "DENY", aliases, "warning shadowed-rule", ""},
+		"aliases at ztunnel":           {onPods, "DENY", aliases, "", ""},
+		"inner wildcard at a waypoint": {onCart, "DENY", []string{from(`namespaces: ["w*b", web]`)}, "info duplicate-value", ""},
+		"inner wildcard at ztunnel":    {onPods, "DENY", []string{from(`namespaces: ["w*b", web]`)}, "", ""},
+		"rules with an inner wildcard": {onPods, "DENY", []string{from(`namespaces: ["w*b"]`), from("namespaces: [web]")}, "", ""},
+		"method in lower case":         {onCart, "DENY", []string{to("methods: [get]"), to("methods: [GET]")}, "", ""},
+		"cover is not evident":         {onCart, "DENY", []string{to(`paths: ["/a/{**}"]`), to(`paths: ["/a/{*}"]`)}, "info perhaps-shadowed", ""},
+		"conflict is not evident":      {onCart, "DENY", []string{to(`paths: ["/a/{*}"], notPaths: ["/a/{**}"]`)}, "info matches-nothing", "or remove this rule"},
 		"exceptions are not evident": {
 			onCart, "DENY", []string{to(`notPaths: ["*.js"]`), to(`notPaths: ["*.css"]`)}, "info exceptions-cancel-out", "can allow requests",
 		},
@@ -408,6 +411,27 @@ func TestFindingsAboutOverlap(t *testing.T) {
 		}
 		if strings.Join(got, ", ") != c.want {
 			t.Errorf("%s: findings = %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// TestGatewayPolicyCoversServiceOnlyWithItsCanary verifies that a Service keeps its
+// own rule while some of its traffic goes to a waypoint that lacks the covering one.
+func TestGatewayPolicyCoversServiceOnlyWithItsCanary(t *testing.T) {
+	const (
+		rule      = "{to: [{operation: {methods: [POST]}}]}"
+		gateway   = "{kind: Gateway, group: gateway.networking.k8s.io, name: %s}"
+		useCanary = "metadata: {name: cart, namespace: shop, labels: {istio.io/use-waypoint-canary: canary}}"
+	)
+	mesh := strings.Replace(generatedMesh, "metadata: {name: cart, namespace: shop}", useCanary, 1)
+	onBothGateways := fmt.Sprintf("targetRefs: ["+gateway+", "+gateway+"]", "waypoint", "canary")
+	for target, want := range map[string]string{onGateway: "", onBothGateways: "shadowed-rule"} {
+		policies := policiesYAML([]generatedPolicy{{target, "DENY", []string{rule}}, {onCart, "DENY", []string{rule}}})
+		file := manifest.SourceFile{Name: "p.yaml", Data: []byte(mesh + policies)}
+		set, err := manifest.Read([]manifest.SourceFile{file}, manifest.Options{})
+		testutil.NoError(t, err)
+		if got := redundantRules(t, set)[rulePosition{1, 0}]; got != want {
+			t.Errorf("beside a policy with %s: finding = %q, want %q", target, got, want)
 		}
 	}
 }
