@@ -60,7 +60,7 @@ func (c *comparison) staysWithinBaseline(t *transition) bool {
 	}
 	waypoint := t.from.waypoint
 	if reconnects {
-		s.removePodPolicies()
+		s.removePodLocks()
 	}
 	if waypoint == (waypointRef{}) {
 		// The policies of a deleted waypoint still show what its users need.

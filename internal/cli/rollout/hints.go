@@ -20,6 +20,9 @@ const (
 	trafficTypeCaution = "Pods that admit the waypoint then also admit every client that the waypoint allows."
 	// allowCaution follows the advice to add a target to a policy.
 	allowCaution = "A second ALLOW policy for the same Service allows requests that the first one denies."
+	// retargetCaution follows the advice to name Services in place of a Gateway.
+	retargetCaution = "check that edit, because an ALLOW policy can open a Service that it newly names, " +
+		"and a policy for Services does not protect pod IPs"
 )
 
 // A repair is the command that moves an account's strays to its waypoint and

@@ -1,6 +1,10 @@
 package rollout
 
-import "maps"
+import (
+	"maps"
+	"slices"
+	"strings"
+)
 
 // This file edits a copy of the cluster, in order to ask what would happen.
 
@@ -96,9 +100,34 @@ func (s objectSet) setTargets(p *kubeObject, targets []targetRef) {
 	s[p.key()] = mergePatch(p.decode(), jsonObject{"spec": jsonObject{"targetRef": nil, "targetRefs": targets}})
 }
 
-// removePodPolicies removes the AuthorizationPolicies that the pods enforce.
-func (s objectSet) removePodPolicies() {
-	maps.DeleteFunc(s, func(key string, o jsonObject) bool {
-		return o["kind"] == "AuthorizationPolicy" && len(s.object(key).targetRefs()) == 0
+// removePodLocks removes the rules with which pods can admit only a waypoint: their
+// ALLOW policies, and the DENY rules that have an exception. A DENY rule without
+// one stays, because it names the requests that it is meant to deny.
+func (s objectSet) removePodLocks() {
+	for key, o := range s {
+		if o["kind"] != "AuthorizationPolicy" || len(s.object(key).targetRefs()) > 0 {
+			continue
+		}
+		rules := slices.DeleteFunc(slices.Clone(listAt(o, "spec", "rules")), excludesClients)
+		if stringAt(o, "spec", "action") != "DENY" || len(rules) == 0 {
+			delete(s, key)
+			continue
+		}
+		s[key] = mergePatch(s.object(key).decode(), jsonObject{"spec": jsonObject{"rules": rules}})
+	}
+}
+
+// excludesClients reports whether a policy rule has a negative field about the
+// client, such as notPrincipals.
+func excludesClients(rule any) bool {
+	for _, from := range listAt(rule, "from") {
+		for field := range objectAt(from, "source") {
+			if strings.HasPrefix(field, "not") {
+				return true
+			}
+		}
+	}
+	return slices.ContainsFunc(listAt(rule, "when"), func(condition any) bool {
+		return strings.HasPrefix(stringAt(condition, "key"), "source.") && len(listAt(condition, "notValues")) > 0
 	})
 }
