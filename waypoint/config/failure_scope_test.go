@@ -115,8 +115,8 @@ func TestInvalidOptionalSettingIsDroppedAlone(t *testing.T) {
 		result := func(c *Compiler) string {
 			ch := c.listeners["l"].chains[0]
 			h := ch.runtimeChain.HTTP
-			return fmt.Sprint(dumpConfig(c.latestConfig), ch.version().decode().routes, h.OptionsHash, len(h.AccessLogs),
-				traced, c.latestConfig.Clusters["c"].Outlier)
+			return fmt.Sprint(dumpConfig(c.latestConfig), ch.version().decode().routes, h.OptionsHash,
+				len(h.AccessLogs), traced, c.latestConfig.Clusters["c"].Outlier)
 		}
 		running := New(o)
 		valid.pushTo(t, running)

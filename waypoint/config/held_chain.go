@@ -193,8 +193,9 @@ func (ch *compiledChain) mustWaitFor(x invalidExtension) bool {
 	wasInvalid := slices.ContainsFunc(ch.lastValid.invalidExtensions, func(old invalidExtension) bool {
 		return old.version.isSameAs(x.version)
 	})
-	// The update may have moved a check into the plugin.
-	return !wasInvalid && losesCheck(ch.lastValid.filters, ch.filters)
+	// The update may have moved a check into the plugin. An edit of the JWT rules or
+	// of a CUSTOM policy does not count, because it would fail every held request.
+	return !wasInvalid && losesCheck(withoutEditedPolicies(ch.lastValid.filters, ch.filters), ch.filters)
 }
 
 func cannotHoldError(mistake, cause error) error {

@@ -224,10 +224,7 @@ func onlyPoliciesChanged(old, newest []*filterVersion) bool {
 // old may rely on: a built-in guard, a filter that changes requests, or a header
 // that holds a JWT claim.
 func changesInputs(old, newest []*filterVersion) bool {
-	isTransformer := func(v *filterVersion) bool {
-		return filterRole(v.decoded.TypeName) == filterRoleChangesAttributes
-	}
-	if !slices.EqualFunc(selectFilters(old, isTransformer), selectFilters(newest, isTransformer), (*filterVersion).isSameAs) {
+	if !slices.EqualFunc(inputTransformers(old), inputTransformers(newest), (*filterVersion).isSameAs) {
 		return true
 	}
 	guards := selectFilters(old, func(v *filterVersion) bool { return !v.isExtension && !v.isFromPolicy() })
@@ -242,6 +239,26 @@ func changesInputs(old, newest []*filterVersion) bool {
 		}
 	}
 	return false
+}
+
+// inputTransformers returns the filters that change a request before the last
+// extension sees it.
+func inputTransformers(filters []*filterVersion) []*filterVersion {
+	for len(filters) > 0 && !filters[len(filters)-1].isExtension {
+		filters = filters[:len(filters)-1]
+	}
+	return selectFilters(filters, func(v *filterVersion) bool {
+		return filterRole(v.decoded.TypeName) == filterRoleChangesAttributes
+	})
+}
+
+// withoutEditedPolicies returns old without the filters for JWT rules and CUSTOM
+// policies that newest still has, in whatever version.
+func withoutEditedPolicies(old, newest []*filterVersion) []*filterVersion {
+	return selectFilters(old, func(v *filterVersion) bool {
+		remains := slices.ContainsFunc(newest, func(w *filterVersion) bool { return w.name == v.name && w.isCheck() })
+		return !v.isFromPolicy() || !remains
+	})
 }
 
 // A jwtHeader is a request header that jwt_authn sets to a claim, or to the whole

@@ -133,7 +133,8 @@ func (co *compilation) holdRoutesAgain(ch *compiledChain, kept *keptChain, newes
 	hold.version = earlier.version
 	kept.version.heldRoutes = hold
 	h := kept.runtimeChain.HTTP
-	held := slices.DeleteFunc(failedRoutes(h.Routes, kept.routes), func(r failedRoute) bool { return !hold.keys[r.key] })
+	failed := failedRoutes(h.Routes, kept.routes)
+	held := slices.DeleteFunc(failed, func(r failedRoute) bool { return !hold.keys[r.key] })
 	ch.adopt(earlier, earlier.clustersFor(hold.keys))
 	setHeldRoutes(h, earlier, held)
 }

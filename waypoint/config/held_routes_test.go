@@ -434,7 +434,8 @@ func TestHeldRouteReportsOnlyItsDeletedClusters(t *testing.T) {
 		c := New(fakeOptions())
 		oneChain(yamlChain{routes: `{match: {path: /a}, route: {cluster: c}}, {match: {path: /b}, route: {cluster: gone}},`}).pushTo(t, c)
 		_, report := oneChain(yamlChain{routes: `{match: {path: ` + path + `}, route: {cluster: c}, ` + yamlInvalidHeader + `},`}).pushTo(t, c)
-		if got := slices.ContainsFunc(report.Unapplied, func(u UnappliedResource) bool { return !u.ServesLastGood }); got != wantFailure {
+		got := slices.ContainsFunc(report.Unapplied, func(u UnappliedResource) bool { return !u.ServesLastGood })
+		if got != wantFailure {
 			t.Errorf("holding %s: report = %+v, want a failure: %v", path, report.Unapplied, wantFailure)
 		}
 	}
