@@ -157,7 +157,7 @@ func (v serviceVersion) resources(m *fakeMeshEnvironment) []proto.Message {
 			filters = append(filters, httpFilter(m.t, s.name, &luav3.Lua{DefaultSourceCode: s.lua()}))
 		}
 		filters = append(filters, httpFilter(m.t, "route script", &luav3.Lua{}))
-		h.HttpFilters = append(filters, h.GetHttpFilters()[1:]...)
+		h.HttpFilters = slices.Concat(filters, h.GetHttpFilters()[1:])
 		host := h.GetRouteConfig().GetVirtualHosts()[0]
 		host.Routes = nil
 		for _, r := range v.routes {
@@ -294,6 +294,8 @@ type editSeries struct {
 	// earlier holds all previous versions. An invalid FAIL_OPEN plugin is replaced by
 	// its last valid version, which is the first exception to the rule.
 	earlier []serviceVersion
+	// followsValid is true if the version before the newest had no mistake.
+	followsValid bool
 	// freshResponses caches the responses of new proxies.
 	freshResponses map[string]map[string]string
 }
@@ -316,6 +318,7 @@ func (s *editSeries) push(t *testing.T, next serviceVersion) {
 		}
 	}
 	s.earlier = append(s.earlier, s.withRunningPlugin(s.newest))
+	s.followsValid = s.newest.isValid()
 	s.newest = next
 }
 
@@ -365,6 +368,20 @@ func (s *editSeries) isEarlierResponse(t *testing.T, versions []serviceVersion, 
 	return false
 }
 
+// mustHold reports whether the previous version certainly serves in place of the
+// newest: it was valid, and no invalid script can be new.
+func (s *editSeries) mustHold() bool {
+	previous := s.earlier[len(s.earlier)-1]
+	hasNewInvalidScript := slices.ContainsFunc(s.newest.scripts, func(c codeVersion) bool {
+		existed := slices.ContainsFunc(previous.scripts, func(old codeVersion) bool { return old.name == c.name })
+		return c.invalid && !existed
+	})
+	hasInvalidRouteScript := slices.ContainsFunc(s.newest.routes, func(r routeVersion) bool {
+		return r.mistake == "script"
+	})
+	return s.followsValid && !hasNewInvalidScript && !hasInvalidRouteScript
+}
+
 // check compares the responses with those of new proxies. It returns how many
 // requests a mistake concerns, and how many of those were served.
 func (s *editSeries) check(t *testing.T) (affected, served int) {
@@ -379,13 +396,16 @@ func (s *editSeries) check(t *testing.T) (affected, served int) {
 		}
 		if !newest.fails(path) {
 			// A FAIL_OPEN plugin that cannot run holds an update that changes a check.
-			if want := s.fresh(t, newest, path); got == want {
+			if want := s.fresh(t, newest, path); got == want && got != "500" {
 				continue
 			} else if !s.newest.optional.invalid {
 				t.Fatalf("want the newest version's %q for %s", want, describe())
 			}
 		}
 		affected++
+		if got == "500" && s.mustHold() {
+			t.Fatalf("want the previous version's response to %s", describe())
+		}
 		if isServed {
 			served++
 			if !s.isEarlierResponse(t, s.lastValid(path), path, got) {
@@ -398,8 +418,9 @@ func (s *editSeries) check(t *testing.T) (affected, served int) {
 
 // TestInvalidEditsNeverMixVersions applies random edits to routes, extensions and
 // policies, with mistakes among them. A request that no mistake concerns must get
-// the response of a new proxy. Any other must be denied, or fail, or get the response
-// of a new proxy with the last valid configuration.
+// the response of a new proxy. Any other must be denied, or get the response of a new
+// proxy with the last valid configuration. It may fail only after an earlier mistake,
+// or if the invalid script is new.
 func TestInvalidEditsNeverMixVersions(t *testing.T) {
 	t.Parallel()
 	affected, served := 0, 0
@@ -423,7 +444,7 @@ func TestInvalidEditsNeverMixVersions(t *testing.T) {
 		})
 	}
 	t.Logf("mistakes concerned %d requests, of which %d were served", affected, served)
-	if served*3 < affected {
-		t.Errorf("only %d of the %d requests that a mistake concerned were served, want at least a third", served, affected)
+	if served == 0 {
+		t.Errorf("none of the %d requests that a mistake concerned was served, want the held ones to be", affected)
 	}
 }
