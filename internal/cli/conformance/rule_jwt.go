@@ -89,7 +89,7 @@ func (s *settingsCheck) checkJWT() {
 	}
 	pairs, extra, missing := pairProviders(got, want)
 	for _, name := range extra {
-		s.reportExtraIssuer(got.GetProviders()[name].GetIssuer())
+		s.reportExtraIssuer(got.GetProviders()[name].GetIssuer(), want)
 	}
 	for _, name := range missing {
 		s.differJWT("the waypoint lacks a JWT rule for the issuer %q", want.rules[name].GetIssuer())
@@ -116,13 +116,14 @@ func (s *settingsCheck) differJWT(format string, args ...any) {
 	s.differ(fmt.Sprintf(format, args...), string(manifest.RoleJWT))
 }
 
-// reportExtraIssuer reports a provider that no rule of the input accounts for.
-func (s *settingsCheck) reportExtraIssuer(issuer string) {
+// reportExtraIssuer reports a provider that no rule of the input accounts for. Files
+// that have no JWT rule for the target do not show that it should have none.
+func (s *settingsCheck) reportExtraIssuer(issuer string, want *expectedJWT) {
 	switch {
 	case s.set.IsAnyUnreadable("RequestAuthentication"):
 		s.doubt("the waypoint trusts the issuer %q, and some RequestAuthentications cannot be listed", issuer)
-	case len(s.set.Authentications) == 0 && !s.set.HasAllAuthentications:
-		s.doubt("the waypoint trusts the issuer %q, and the input has no RequestAuthentication; add them with -f", issuer)
+	case len(want.rules) == 0 && !s.hasAll(kindAuthentication):
+		s.doubt("the waypoint trusts the issuer %q, and the input has no RequestAuthentication for it; add them with -f", issuer)
 	default:
 		s.differJWT("the waypoint has a JWT rule for the issuer %q that no RequestAuthentication has", issuer)
 	}

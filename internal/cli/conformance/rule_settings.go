@@ -89,6 +89,12 @@ func (s *settingsCheck) differUnlessPatched(difference string, keywords ...strin
 	s.differ(difference, keywords...)
 }
 
+// hasAll reports whether the input is known to have all objects of a kind in the
+// waypoint's namespace. A cluster can show that, but files cannot.
+func (s *settingsCheck) hasAll(kind string) bool {
+	return s.set.IsComplete(kind, s.target.Gateway.Namespace)
+}
+
 func (s *settingsCheck) doubt(format string, args ...any) {
 	s.doubts = append(s.doubts, fmt.Sprintf(format, args...))
 }
@@ -117,21 +123,31 @@ func (s *settingsCheck) checkNormalization() {
 
 func (s *settingsCheck) checkClientAddress() {
 	got := s.chain.ClientAddress
+	// Only an EnvoyFilter gives a waypoint these settings, and files may leave it out.
+	hopsFilter := s.envoyFilterWith("xff_num_trusted_hops", "xffNumTrustedHops")
+	mayLackFilter := hopsFilter == nil && !s.hasAll("EnvoyFilter") && !s.set.IsAnyUnreadable("EnvoyFilter")
+	differ := func(difference string, keywords ...string) {
+		if mayLackFilter && s.envoyFilterWith(keywords...) == nil {
+			s.doubt("%s; if an EnvoyFilter intends this, add it with -f", difference)
+			return
+		}
+		s.differUnlessPatched(difference, keywords...)
+	}
 	if got.UseRemoteAddress {
-		s.differUnlessPatched("the waypoint has use_remote_address, which changes the remote IP",
+		differ("the waypoint has use_remote_address, which changes the remote IP",
 			"use_remote_address", "useRemoteAddress")
 	}
 	if got.HasDetectors {
-		s.differUnlessPatched("the waypoint takes the remote IP from an extension", "original_ip_detection", "originalIpDetection")
+		differ("the waypoint takes the remote IP from an extension", "original_ip_detection", "originalIpDetection")
 	}
 	if got.TrustedHops == 0 {
-		if u := s.envoyFilterWith("xff_num_trusted_hops", "xffNumTrustedHops"); u != nil && !got.HasDetectors && !s.intendsHops(0) {
-			s.doubt("the waypoint has no trusted hops in X-Forwarded-For, although %s sets them", u.Object)
+		if hopsFilter != nil && !got.HasDetectors && !s.intendsHops(0) {
+			s.doubt("the waypoint has no trusted hops in X-Forwarded-For, although %s sets them", hopsFilter.Object)
 		}
 		return
 	}
 	if !s.intendsHops(got.TrustedHops) {
-		s.differUnlessPatched(fmt.Sprintf("the waypoint's number of trusted hops in X-Forwarded-For is %d, which no EnvoyFilter of the input sets",
+		differ(fmt.Sprintf("the waypoint's number of trusted hops in X-Forwarded-For is %d, which no EnvoyFilter of the input sets",
 			got.TrustedHops))
 	}
 }

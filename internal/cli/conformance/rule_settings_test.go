@@ -5,6 +5,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const (
@@ -75,6 +78,10 @@ func TestJWTSettings(t *testing.T) {
 		},
 		{name: "input without RequestAuthentications", loaded: login, want: unchecked("add them with -f")},
 		{
+			name: "input with those of another namespace", loaded: login, want: unchecked("add them with -f"),
+			intended: strings.Replace(login, "name: login", "name: login, namespace: blog", 1),
+		},
+		{
 			name: "filter of an EnvoyFilter", intended: login + envoyFilter("http_filters: [{name: jwt_authn}]"), loaded: edited("cart", "test"),
 			want: unchecked("EnvoyFilter shop/patch"),
 		},
@@ -132,7 +139,7 @@ func TestConnectionManagerSettings(t *testing.T) {
 			name: "normalization of an EnvoyFilter", intended: paths + defaults + envoyFilter("merge_slashes: true"), loaded: paths,
 			replace: mergeSlashes, want: unchecked("EnvoyFilter shop/patch"),
 		},
-		{name: "trusted hops", intended: remote, loaded: remote, replace: oneHop, want: different("trusted hops")},
+		{name: "trusted hops", intended: remote, loaded: remote, replace: oneHop, want: unchecked("add it with -f")},
 		{name: "intended hops", intended: remote + envoyFilter("xff_num_trusted_hops: 1"), loaded: remote, replace: oneHop, want: proved()},
 		{
 			name: "stale hops", intended: remote + envoyFilter("xff_num_trusted_hops: 12"), loaded: remote, replace: oneHop,
@@ -142,9 +149,32 @@ func TestConnectionManagerSettings(t *testing.T) {
 		{name: "no rule tests the remote IP", intended: paths, loaded: paths, replace: oneHop, want: proved()},
 		{
 			name: "use_remote_address", intended: remote, loaded: remote, replace: withHCM(`"useRemoteAddress": true`),
-			want: different("use_remote_address"),
+			want: unchecked("use_remote_address"),
 		},
 	})
+}
+
+// TestClusterShowsAbsence verifies that a leftover setting, which files only put in
+// doubt, is a difference if the input is known to be complete.
+func TestClusterShowsAbsence(t *testing.T) {
+	remote := ruleMesh + rulePolicy("office", onCart+", rules: [{from: [{source: {remoteIpBlocks: [192.0.2.0/24]}}]}]")
+	with := func(setting string) string {
+		return strings.NewReplacer(withHCM(setting)...).Replace(listenersOf(remote, ""))
+	}
+	set := testutil.Must(manifest.Read([]manifest.SourceFile{{Name: "cluster.yaml", Data: []byte(remote)}}, manifest.Options{
+		Namespace: "shop",
+		Coverage:  manifest.Coverage{Complete: []manifest.Extent{{Kind: "EnvoyFilter"}, {Kind: kindAuthentication}}},
+	}))
+	for reason, listeners := range map[string]string{
+		"trusted hops":       with(`"xffNumTrustedHops": 1`),
+		"use_remote_address": with(`"useRemoteAddress": true`),
+		`issuer "login"`:     listenersOf(remote+authentication("login", onCart+", jwtRules: ["+loginRule+"]"), ""),
+	} {
+		dumps := []DumpSource{replicaWith(listeners, gowaypointUserAgent)}
+		got := testutil.Must(CheckRules(t.Context(), set, RuleOptions{Options: Options{Gateway: "shop/waypoint"}}, dumps))
+		want := different(reason)
+		want.check(t, &got[0])
+	}
 }
 
 func TestFiltersAroundRules(t *testing.T) {
