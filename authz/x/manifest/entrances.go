@@ -66,6 +66,21 @@ func (r *manifestReader) recordEntrance(gateway istio.Object, spec *documentNode
 // not modify the result.
 func (s *Set) Routes() []*mesh.Route { return s.routing.all }
 
+// OpaqueRoutes returns the routes that have rules that are not evaluated, with only those
+// rules. See [mesh.Route.ParseOpaqueSpec]. The caller must not modify the result.
+func (s *Set) OpaqueRoutes() []*mesh.Route { return s.resources.opaqueRoutes }
+
+func (r *manifestReader) recordOpaqueRoute(o istio.Object, spec *documentNode) {
+	if spec == nil {
+		return
+	}
+	route := &mesh.Route{Kind: o.Kind, Namespace: o.Namespace, Name: o.Name}
+	_ = route.ParseOpaqueSpec(spec.toJSON()) // the API server rejects an invalid value
+	if len(route.Rules) > 0 {
+		r.set.resources.opaqueRoutes = append(r.set.resources.opaqueRoutes, route)
+	}
+}
+
 // Entrances returns the places at which gateways serve r, or are asked to.
 func (s *Set) Entrances(r *mesh.Route) (all []Entrance) {
 	hosts := r.Hosts
@@ -87,7 +102,7 @@ func (s *Set) Entrances(r *mesh.Route) (all []Entrance) {
 			listeners = []Entrance{{Gateway: gateway, Host: "*"}}
 		}
 		for _, e := range listeners {
-			if r.Kind == "HTTPRoute" && e.Port != 0 {
+			if r.Kind != "VirtualService" && e.Port != 0 {
 				e.IsRejected = !e.allowed.Allows(namespace, r.Namespace, s.resources.namespaceLabels[r.Namespace])
 			}
 			if e.Port == 0 || attachesTo(r, reference, &e) {

@@ -16,7 +16,7 @@ import (
 
 // A Setting identifies one value that configures Istio, a gateway or a pod's proxy.
 type Setting struct {
-	// Owner is the Gateway, Service or workload that has the setting. It is the zero
+	// Owner is the Gateway, Service, workload or ConfigMap with the setting. It is the zero
 	// value for Istio's installation, whichever resource holds that, and for objects
 	// that configure the proxies of others, such as a ProxyConfig.
 	Owner istio.Object
@@ -48,6 +48,7 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 	owner := istio.Object{Group: group, Kind: kind, Namespace: r.namespaceOf(n), Name: metadata.stringField("name")}
 	reader, isKnown := r.readers[kind]
 	isKnown = isKnown && reader.apiGroup == group
+	mayHaveOpaqueRules := slices.Contains([]string{"GRPCRoute", "TCPRoute", "TLSRoute", "VirtualService"}, kind)
 	switch {
 	case kind == "Gateway" && (isKnown || group == classicGatewayGroup):
 		r.settingsOf(owner).add("", spec)
@@ -55,13 +56,18 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 		r.recordEntrance(owner, spec)
 	case mesh.IsMeshGroup(group) && slices.Contains([]string{"ProxyConfig", "GatewayClass", "ReferenceGrant"}, kind):
 		r.settingsOf(istio.Object{}).add(ObjectName(owner), spec)
+	case mesh.IsMeshGroup(group) && mayHaveOpaqueRules:
+		r.recordOpaqueRoute(owner, spec)
+	case kind == "IstioRevision" && group == "sailoperator.io":
+		r.settingsOf(istio.Object{}).add("", spec)
 	case !isKnown:
 	case kind == "Service":
 		for _, field := range []string{"type", "externalTrafficPolicy", "loadBalancerSourceRanges"} {
 			r.settingsOf(owner).add(field, spec.memberValue(field))
 		}
+		r.settingsOf(owner).addAnnotations(metadata)
 	case kind == "ConfigMap":
-		r.recordConfigMapSettings(owner.Name, n.memberValue("data"))
+		r.recordConfigMapSettings(owner, n.memberValue("data"))
 	case kind == "IstioOperator" || kind == "Istio":
 		r.settingsOf(istio.Object{}).add("", spec)
 	case kind == "HelmRelease" || kind == "Application":
@@ -83,17 +89,28 @@ func (r *manifestReader) recordPodSettings(owner istio.Object, n *documentNode) 
 	}
 }
 
-// recordConfigMapSettings records istiod's ConfigMaps and Helm values for istiod.
-// [manifestReader.readMeshConfig] records the key "mesh".
-func (r *manifestReader) recordConfigMapSettings(name string, data *documentNode) {
+// recordConfigMapSettings records istiod's ConfigMaps, Helm values for istiod, and the
+// parameters of Gateways. [manifestReader.readMeshConfig] records istiod's own key "mesh".
+func (r *manifestReader) recordConfigMapSettings(configMap istio.Object, data *documentNode) {
 	if data == nil {
 		return
 	}
+	name := configMap.Name
 	configuresIstiod := isMeshConfigMap(name) && data.memberValue("mesh") != nil
 	configuresInjector := strings.HasPrefix(name, "istio-sidecar-injector")
 	for _, m := range data.objectMembers {
 		switch {
 		case m.name == "mesh":
+			// istiod merges the ConfigMap that SHARED_MESH_CONFIG names into its own.
+			mayBeShared := !configuresIstiod && strings.Contains(configMap.Namespace, "istio")
+			if config := parseEmbedded(m.value); mayBeShared && config.kind == kindObject {
+				r.recordMeshConfigSettings(config)
+			}
+		case m.name == "service" || m.name == "deployment":
+			// These are the patches in the infrastructure.parametersRef of a Gateway.
+			if patch := parseEmbedded(m.value).memberValue("spec"); patch != nil {
+				r.settingsOf(configMap).add(m.name, patch)
+			}
 		case configuresIstiod || configuresInjector:
 			r.settingsOf(istio.Object{}).add(m.name, m.value)
 		case strings.Contains(m.value.scalarText, MeshConfigField+":"):

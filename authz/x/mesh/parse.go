@@ -273,15 +273,7 @@ func (r *Route) parseHTTPRoute(text []byte) error {
 	}
 	err := json.Unmarshal(text, &spec)
 	r.Hosts = spec.Hostnames
-	for _, p := range spec.ParentRefs {
-		namespace := cmp.Or(p.Namespace, r.Namespace)
-		if p.Kind == "Service" || p.Kind == "ServiceEntry" {
-			r.Parents = append(r.Parents, Parent{p.Kind, namespace, p.Name, p.Port})
-		} else {
-			r.Gateways = append(r.Gateways, namespace+"/"+p.Name)
-			r.Listeners = append(r.Listeners, ListenerRef{namespace + "/" + p.Name, p.SectionName, p.Port})
-		}
-	}
+	r.addParents(spec.ParentRefs)
 	for i := range spec.Rules {
 		in := &spec.Rules[i]
 		rule := r.httpRouteAction(in)
@@ -300,6 +292,18 @@ func (r *Route) parseHTTPRoute(text []byte) error {
 		}
 	}
 	return err
+}
+
+func (r *Route) addParents(references []referenceSpec) {
+	for _, p := range references {
+		namespace := cmp.Or(p.Namespace, r.Namespace)
+		if p.Kind == "Service" || p.Kind == "ServiceEntry" {
+			r.Parents = append(r.Parents, Parent{p.Kind, namespace, p.Name, p.Port})
+		} else {
+			r.Gateways = append(r.Gateways, namespace+"/"+p.Name)
+			r.Listeners = append(r.Listeners, ListenerRef{namespace + "/" + p.Name, p.SectionName, p.Port})
+		}
+	}
 }
 
 func (r *Route) httpRouteAction(in *httpRouteRule) Rule {

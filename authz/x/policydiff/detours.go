@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/solver"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // Policies name Services, Gateways, ports, hosts and paths, but are meant to protect
@@ -26,6 +27,8 @@ type way struct {
 	port  uint16       // that the client dials; 0 if it is unknown
 	host  string       // the pattern of the hosts that the entry serves
 	rule  *mesh.Rule   // nil if the requests take no route
+	// client is the identity that all requests have. It is empty if they can have any.
+	client string
 	// includesPods is true if the policies of the pods count too, and not only those of
 	// the waypoint or gateway.
 	includesPods bool
@@ -186,6 +189,7 @@ type verdictsKey struct {
 // old way does not. Otherwise it returns "".
 func (d *detourSearch) confirm(c *candidate, q query.Query) string {
 	q.Port = c.port
+	q.ClientIdentity = cmp.Or(c.client, q.ClientIdentity)
 	if d.is.denial(&c.way, q) != "" {
 		return ""
 	}
@@ -246,6 +250,7 @@ func (w *way) translateView(old *way) (v solver.View) {
 // no such request.
 func (w *way) translate(old *way, q query.Query) (query.Query, bool) {
 	q.Port = old.port
+	q.ClientIdentity = cmp.Or(old.client, q.ClientIdentity)
 	q.Host = cmp.Or(w.hostOn(old), q.Host)
 	if w.rule.PathRewrite() == old.rule.PathRewrite() {
 		return q, true
@@ -271,7 +276,9 @@ func newWayModel(r PolicyRevision, s *solver.Solver) *wayModel {
 
 // proxies returns the proxies that count for w, for each case that the input leaves open.
 func (m *wayModel) proxies(w *way) (cases [][]proxypath.Proxy, port uint16, err error) {
-	plan, err := m.evaluator.PossibleProxyPaths(m.revision.optionsFor(w.entry, w.port))
+	o := m.revision.optionsFor(w.entry, w.port)
+	o.ClientIdentity = cmp.Or(w.client, o.ClientIdentity)
+	plan, err := m.evaluator.PossibleProxyPaths(o)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -301,6 +308,9 @@ func (m *wayModel) admission(w *way, sent solver.View) (levels admission, err er
 	}
 	if port != 0 {
 		sent.Fix(solver.Port, fmt.Sprint(port))
+	}
+	if w.client != "" {
+		sent.Fix(solver.Identity, istioname.Scheme+w.client)
 	}
 	var passes, asks []solver.Formula
 	for _, proxies := range cases {

@@ -22,22 +22,27 @@ type routedWay struct {
 	atGateway  bool
 	isMirror   bool
 	isRejected bool // see [manifest.Entrance]
+	isOpaque   bool // see [manifest.Set.OpaqueRoutes]
 }
 
 // A wayGroup identifies the ways that can stand for each other. All gateways share a group,
-// because they are alternatives for the same clients.
-type wayGroup struct{ service, backend istio.Object }
+// because they are alternatives for the same clients. Opaque routes have their own groups,
+// because it is unknown which requests they take.
+type wayGroup struct {
+	service, backend istio.Object
+	isOpaque         bool
+}
 
 func (w *routedWay) group(name func(istio.Object) istio.Object) wayGroup {
 	if w.atGateway {
-		return wayGroup{backend: name(w.backend)}
+		return wayGroup{backend: name(w.backend), isOpaque: w.isOpaque}
 	}
-	return wayGroup{name(w.entry), name(w.backend)}
+	return wayGroup{service: name(w.entry), backend: name(w.backend)}
 }
 
 // key is equal for ways that deliver the same requests to the same backend.
 func (w *routedWay) key(name func(istio.Object) istio.Object) string {
-	key := fmt.Sprint(name(w.entry), w.port, w.host, name(w.backend), w.targetPort, w.isRejected)
+	key := fmt.Sprint(name(w.entry), w.port, w.host, name(w.backend), w.targetPort, w.isRejected, w.isOpaque)
 	if w.rule != nil {
 		key += w.rule.Key()
 	}
@@ -78,6 +83,14 @@ func (e *edit) newRoutes() (all []candidate) {
 		if len(c.old)+len(c.direct) > 0 {
 			all = append(all, c)
 		}
+		behind, isKnown := old.behindGateways[w.entry]
+		if !isKnown {
+			behind = e.waysBehindGateways(&w, group)
+			old.behindGateways[w.entry] = behind
+		}
+		if behind != nil {
+			all = append(all, e.identityCandidate(&w, behind))
+		}
 	}
 	return all
 }
@@ -86,6 +99,8 @@ func (e *edit) newRoutes() (all []candidate) {
 type alternatives struct {
 	all     []way
 	byMatch map[string][]way
+	// behindGateways holds the results of [edit.waysBehindGateways] by the new way's entry.
+	behindGateways map[istio.Object][]way
 }
 
 // An alternativesKey holds all that [routedWay.alternativesIn] depends on.
@@ -96,16 +111,21 @@ type alternativesKey struct {
 }
 
 func (w *routedWay) alternativesIn(group []routedWay) *alternatives {
-	found := &alternatives{byMatch: map[string][]way{}}
+	found := &alternatives{byMatch: map[string][]way{}, behindGateways: map[istio.Object][]way{}}
 	for _, old := range group {
-		mayShareTarget := old.targetPort == w.targetPort || old.targetPort == "" || w.targetPort == ""
-		wasClosed := old.isRejected && !w.isRejected
-		if mayShareTarget && !wasClosed {
+		if old.standsFor(w) {
 			found.all = append(found.all, old.way)
 			found.byMatch[old.matchKey()] = append(found.byMatch[old.matchKey()], old.way)
 		}
 	}
 	return found
+}
+
+// standsFor reports whether the old way w may lead where next does.
+func (w *routedWay) standsFor(next *routedWay) bool {
+	mayShareTarget := w.targetPort == next.targetPort || w.targetPort == "" || next.targetPort == ""
+	wasClosed := w.isRejected && !next.isRejected
+	return mayShareTarget && !wasClosed
 }
 
 func (w *way) matchKey() string {
@@ -165,20 +185,21 @@ func (w *routedWay) describe() string {
 
 // routedWays returns the ways through the gateways and the waypoints of set.
 func routedWays(set *manifest.Set) (all []routedWay) {
+	for _, r := range set.OpaqueRoutes() {
+		for _, entrance := range set.Entrances(r) {
+			all = append(all, waysThroughGateway(set, &entrance, r.Rules)...)
+		}
+	}
+	for i := range all {
+		all[i].isOpaque = true
+	}
 	if len(set.Routes()) == 0 && (set.Counterpart == nil || len(set.Counterpart.Routes()) == 0) {
-		return nil
+		return all
 	}
 	for _, r := range set.Routes() {
 		for _, entrance := range set.Entrances(r) {
 			table := mesh.NewTable([]*mesh.Route{r}, entrance.Gateway.Namespace+"/"+entrance.Gateway.Name, entrance.Port)
-			for _, entry := range entriesOf(set, &entrance) {
-				start := routedWay{
-					way:        way{entry: entry, port: entrance.Port, host: entrance.Host},
-					atGateway:  true,
-					isRejected: entrance.IsRejected,
-				}
-				all = append(all, start.follow(set, table)...)
-			}
+			all = append(all, waysThroughGateway(set, &entrance, table)...)
 		}
 	}
 	seen := map[string]bool{}
@@ -190,6 +211,18 @@ func routedWays(set *manifest.Set) (all []routedWay) {
 			seen[manifest.ObjectName(service)] = true
 			all = append(all, waysThroughWaypoint(set, service)...)
 		}
+	}
+	return all
+}
+
+func waysThroughGateway(set *manifest.Set, entrance *manifest.Entrance, table mesh.Table) (all []routedWay) {
+	for _, entry := range entriesOf(set, entrance) {
+		start := routedWay{
+			way:        way{entry: entry, port: entrance.Port, host: entrance.Host},
+			atGateway:  true,
+			isRejected: entrance.IsRejected,
+		}
+		all = append(all, start.follow(set, table)...)
 	}
 	return all
 }

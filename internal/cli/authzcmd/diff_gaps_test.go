@@ -132,6 +132,69 @@ func TestDiffFollowsGateways(t *testing.T) {
 	})
 }
 
+func TestDiffFollowsIdentityOfGateway(t *testing.T) {
+	gateways := shopYAML() + ingressYAML("edge") + ingressYAML("public") +
+		httpRouteYAML("in", "name: edge", prefixRule("/pub", "", "cart"))
+	denying := func(account, path string) string {
+		viaWaypoint := strings.Replace(gateways, "labels: {", "labels: {istio.io/ingress-use-waypoint: 'true', ", 1)
+		return viaWaypoint + policyYAML("deny", "targetRefs: ["+serviceRef("cart")+"], action: DENY, "+
+			"rules: [{to: [{operation: {paths: ["+path+"]}}], from: [{source: {principals: [cluster.local/ns/shop/sa/"+account+"]}}]}]")
+	}
+	atPods := gateways + policyYAML("deny",
+		cartSelector+", action: DENY, rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/edge-istio]}}]}]")
+	moved := func(before string) map[string]string { return edited(t, before, "[{name: edge}]", "[{name: public}]") }
+	byNamespace := gateways + policyYAML("own", cartSelector+", rules: [{from: [{source: {namespaces: [shop]}}]}]")
+	runCommandCases(t, []commandCase{
+		{"old gateway denied", moved(denying("edge-istio", "/pub/a")), diffFiles, exitError, "identity of Gateway/shop/public"},
+		{"denied by the pods", moved(atPods), diffFiles, exitError, "identity of Gateway/shop/public"},
+		{"denied outside the route", moved(denying("edge-istio", "/admin")), diffFiles, exitOK, "!identity"},
+		{"new gateway denied", moved(denying("public-istio", "/pub/a")), diffFiles, exitOK, "!identity"},
+		{"both allowed", moved(byNamespace), diffFiles, exitOK, "!identity"},
+	})
+}
+
+func TestDiffFollowsOpaqueRoutes(t *testing.T) {
+	gateways := shopYAML() + ingressYAML("edge") + ingressYAML("public") + allowYAML("office", gatewayRef("edge"), officeOnly)
+	const forward = "[{route: [{destination: {host: cart, port: {number: 80}}}]}]"
+	routes := map[string]string{}
+	for _, kind := range []string{"GRPCRoute", "TCPRoute", "TLSRoute"} {
+		routes[kind] = objectYAML("gateway.networking.k8s.io/v1", kind, "in", "",
+			"parentRefs: [{name: GATEWAY}], rules: [{backendRefs: [{name: cart, port: 80}]}]")
+	}
+	for _, rules := range []string{"tcp: " + forward, "tls: " + forward, "http: [{delegate: {name: cart}}]"} {
+		routes[rules] = istioYAML("VirtualService", "in", "hosts: [shop.example], gateways: [GATEWAY], "+rules)
+	}
+	for name, route := range routes {
+		on := func(gateway string) string { return gateways + strings.Replace(route, "GATEWAY", gateway, 1) }
+		runCommandCases(t, []commandCase{
+			{name + " loses a policy", diffSides(on("edge"), on("public")), diffFiles, exitError, "new way from Gateway/shop/public"},
+			{name + " gains a policy", diffSides(on("public"), on("edge")), diffFiles, exitOK, "!new way"},
+			{name + " is added", diffSides(gateways, on("public")), diffFiles, exitOK, "!new way"},
+		})
+	}
+}
+
+func TestDiffFindsSettingsInOtherObjects(t *testing.T) {
+	configMap := func(namespace, data string) string {
+		return "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: extra, namespace: " + namespace + "}, data: {" + data + "}}\n"
+	}
+	failingOpen := func(install string) map[string]string {
+		return edited(t, shopYAML()+ssoPolicyYAML("cart")+install, "port: 4180", "port: 4180, failOpen: true")
+	}
+	revision := objectYAML("sailoperator.io/v1", "IstioRevision", "default", "", "values: {meshConfig: {"+ssoProvider+"}}")
+	office := shopYAML() + ingressYAML("edge") + allowYAML("office", gatewayRef("edge"), officeOnly)
+	parameters := office + configMap("shop", "service: 'spec: {externalTrafficPolicy: Local}'")
+	exported := office + "---\n{apiVersion: v1, kind: Service, metadata: {name: db, namespace: shop, " +
+		"annotations: {networking.istio.io/exportTo: web}}, spec: {ports: [{port: 1}]}}\n"
+	runCommandCases(t, []commandCase{
+		{"shared MeshConfig", failingOpen(configMap("istio-system", "mesh: '"+ssoProvider+"'")), diffFiles, exitError, "failOpen"},
+		{"application's ConfigMap", failingOpen(configMap("shop", "mesh: '"+ssoProvider+"'")), diffFiles, exitOK, "!failOpen"},
+		{"IstioRevision", failingOpen(revision), diffFiles, exitError, "failOpen"},
+		{"parameters of a Gateway", edited(t, parameters, "Local", "Cluster"), diffFiles, exitError, "externalTrafficPolicy"},
+		{"annotation of a Service", edited(t, exported, "exportTo: web", "exportTo: jobs"), diffFiles, exitOK, "exportTo of Service/shop/db"},
+	})
+}
+
 func TestDiffFollowsPortsAndSelectors(t *testing.T) {
 	noAdminPort := shopYAML() + denyYAML("deny", serviceRef("cart"), "ports: ['9090']")
 	atPods := shopYAML() + policyYAML("deny", cartSelector+", action: DENY, rules: [{to: [{operation: {ports: ['9090']}}]}]")
