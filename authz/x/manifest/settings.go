@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -58,6 +59,8 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 		r.settingsOf(istio.Object{}).add(ObjectName(owner), spec)
 	case mesh.IsMeshGroup(group) && mayHaveOpaqueRules:
 		r.recordOpaqueRoute(owner, spec)
+	case kind == "Ingress" && group == "networking.k8s.io":
+		r.recordIngress(owner, metadata, spec)
 	case kind == "IstioRevision" && group == "sailoperator.io":
 		r.settingsOf(istio.Object{}).add("", spec)
 	case !isKnown:
@@ -75,6 +78,22 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 	case !reader.affectsAttachment:
 		r.recordPodSettings(workloadObject(owner.Namespace, owner.Name), n)
 	}
+}
+
+// recordIngress records an Ingress as one setting without an owner, so that a comparison
+// also names a new one. Its controller, and so the policies on its way, are unknown.
+func (r *manifestReader) recordIngress(ingress istio.Object, metadata, spec *documentNode) {
+	parts := settingValues{}
+	parts.add("spec", spec)
+	if annotations := metadata.memberValue("annotations"); annotations != nil {
+		for _, m := range annotations.objectMembers {
+			// These select and configure the controller, as kubernetes.io/ingress.class does.
+			if strings.Contains(m.name, "ingress") {
+				parts.add(m.name, m.value)
+			}
+		}
+	}
+	r.settingsOf(istio.Object{}).set(ObjectName(ingress), fmt.Sprintf("%q", parts))
 }
 
 func (r *manifestReader) recordPodSettings(owner istio.Object, n *documentNode) {

@@ -29,7 +29,7 @@ var irrelevantSetting = lazyregexp.New(`(^|\.)(` +
 	`^meshConfig\.extensionProviders\[.*\]\.(name$|zipkin|datadog|skywalking|opentelemetry|prometheus|envoy\w+(Als|AccessLog))`)
 
 // freeKey matches the fields that end in a name of the user's choice, such as a label.
-var freeKey = lazyregexp.New(`^selector\.|[lL]abels\.|\.envoyExtAuthz`)
+var freeKey = lazyregexp.New(`^Ingress/|^selector\.|[lL]abels\.|\.envoyExtAuthz`)
 
 func isIrrelevant(field string) bool {
 	return irrelevantSetting().MatchString(field) && !freeKey().MatchString(field)

@@ -58,6 +58,7 @@ func (e *edit) newRoutes() (all []candidate) {
 		known[w.key(sameName)] = true
 		groups[w.group(sameName)] = append(groups[w.group(sameName)], w)
 	}
+	related := &relatedWays{edit: e, groups: groups, unseen: unseenPods(e.before.Manifests)}
 	alternativesByKey := map[alternativesKey]*alternatives{}
 	for _, w := range routedWays(e.after.Manifests) {
 		if known[w.key(e.oldName)] || !e.concerns(w.entry, w.backend) {
@@ -71,6 +72,9 @@ func (e *edit) newRoutes() (all []candidate) {
 		key := alternativesKey{w.group(e.oldName), w.targetPort, w.isRejected}
 		if alternativesByKey[key] == nil {
 			alternativesByKey[key] = w.alternativesIn(group)
+			if others := related.find(&w); others != nil {
+				alternativesByKey[key].withRelated = w.alternativesIn(slices.Concat(group, others))
+			}
 		}
 		old := alternativesByKey[key]
 		c := candidate{
@@ -82,6 +86,15 @@ func (e *edit) newRoutes() (all []candidate) {
 		}
 		if len(c.old)+len(c.direct) > 0 {
 			all = append(all, c)
+		}
+		// This is a second candidate, so that a related way cannot excuse the first.
+		if wider := old.withRelated; wider != nil {
+			all = append(all, candidate{
+				way:         w.way,
+				description: c.description,
+				old:         wider.all,
+				twins:       wider.byMatch[w.matchKey()],
+			})
 		}
 		behind, isKnown := old.behindGateways[w.entry]
 		if !isKnown {
@@ -99,6 +112,8 @@ func (e *edit) newRoutes() (all []candidate) {
 type alternatives struct {
 	all     []way
 	byMatch map[string][]way
+	// withRelated also has the results of [relatedWays.find]. It is nil if there are none.
+	withRelated *alternatives
 	// behindGateways holds the results of [edit.waysBehindGateways] by the new way's entry.
 	behindGateways map[istio.Object][]way
 }

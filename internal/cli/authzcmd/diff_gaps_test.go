@@ -156,6 +156,9 @@ func TestDiffFollowsIdentityOfGateway(t *testing.T) {
 func TestDiffFollowsOpaqueRoutes(t *testing.T) {
 	gateways := shopYAML() + ingressYAML("edge") + ingressYAML("public") + allowYAML("office", gatewayRef("edge"), officeOnly)
 	const forward = "[{route: [{destination: {host: cart, port: {number: 80}}}]}]"
+	httpOn := func(gateway string) string {
+		return httpRouteYAML("web", "name: "+gateway, prefixRule("/pub", "", "cart"))
+	}
 	routes := map[string]string{}
 	for _, kind := range []string{"GRPCRoute", "TCPRoute", "TLSRoute"} {
 		routes[kind] = objectYAML("gateway.networking.k8s.io/v1", kind, "in", "",
@@ -171,7 +174,64 @@ func TestDiffFollowsOpaqueRoutes(t *testing.T) {
 			{name + " gains a policy", diffSides(on("public"), on("edge")), diffFiles, exitOK, "!new way"},
 			{name + " is added", diffSides(gateways, on("public")), diffFiles, exitOK, "!new way"},
 		})
+		if strings.Contains(name, "delegate") {
+			continue // the backends of a delegate are not followed
+		}
+		runCommandCases(t, []commandCase{
+			{name + " beside a protected HTTPRoute", diffSides(gateways+httpOn("edge"), on("public")+httpOn("edge")),
+				diffFiles, exitError, "new way from Gateway/shop/public"},
+			{name + " on the same gateway", diffSides(gateways+httpOn("edge"), on("edge")+httpOn("edge")),
+				diffFiles, exitOK, "!new way"},
+			{name + " beside an open HTTPRoute", diffSides(gateways+httpOn("public"), on("public")+httpOn("public")),
+				diffFiles, exitOK, "!new way"},
+			{name + " gains an open HTTPRoute", added(on("edge"), httpOn("public")),
+				diffFiles, exitError, "new way from Gateway/shop/public"},
+		})
 	}
+}
+
+func TestDiffFollowsRoutesToSamePods(t *testing.T) {
+	route := func(name, gateway, backend string) string {
+		return httpRouteYAML(name, "name: "+gateway, prefixRule("/pub", "", backend))
+	}
+	alias := func(app, targetPort, gateway string) string {
+		spec := "selector: {app: " + app + "}, ports: [{name: http, port: 80, targetPort: " + targetPort + "}]"
+		return objectYAML("v1", "Service", "alias", "", spec) + route("alias", gateway, "alias")
+	}
+	gateways := ingressYAML("edge") + ingressYAML("public") + route("in", "edge", "cart") +
+		allowYAML("office", gatewayRef("edge"), officeOnly)
+	office := shopYAML() + gateways
+	withoutPods := shopNamespaceYAML(useWaypointLabels) + gatewayYAML("waypoint", "istio-waypoint", "") +
+		applicationServiceYAML("cart") + gateways
+	namedPort := strings.Replace(office, "'cart:1'", "'cart:1', ports: [{name: web, containerPort: 8080}]", 1)
+	alreadyOpen := office + route("open", "public", "cart")
+	const newWay = "new way from Gateway/shop/public to Service/shop/alias"
+	runCommandCases(t, []commandCase{
+		{"open gateway", added(office, alias("cart", "8080", "public")), diffFiles, exitError, newWay},
+		{"unseen pods", added(withoutPods, alias("cart", "8080", "public")), diffFiles, exitError, newWay},
+		{"named port", added(namedPort, alias("cart", "web", "public")), diffFiles, exitError, newWay},
+		{"same gateway", added(office, alias("cart", "8080", "edge")), diffFiles, exitOK, "!new way"},
+		{"other pods", added(office, alias("pay", "8080", "public")), diffFiles, exitOK, "!new way"},
+		{"other port", added(office, alias("cart", "9090", "public")), diffFiles, exitOK, "!new way"},
+		{"already open", added(alreadyOpen, alias("cart", "8080", "public")), diffFiles, exitOK, "!new way"},
+	})
+}
+
+func TestDiffNamesIngress(t *testing.T) {
+	office := shopYAML() + ingressYAML("edge") + allowYAML("office", gatewayRef("edge"), officeOnly) +
+		httpRouteYAML("in", "name: edge", prefixRule("/pub", "", "cart"))
+	const ingress = "---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a.image, " +
+		"namespace: shop, annotations: {team: one, kubernetes.io/ingress.class: internal}}, " +
+		"spec: {defaultBackend: {service: {name: pay, port: {number: 80}}}}}\n"
+	const named = "not compared: Ingress/shop/a.image"
+	ownFile := map[string]string{"a/m.yaml": office, "b/m.yaml": office, "b/ingress.yaml": ingress}
+	runCommandCases(t, []commandCase{
+		{"added", added(office, ingress), diffFiles, exitOK, named},
+		{"added in its own file", ownFile, "diff a b", exitOK, named},
+		{"backend", edited(t, office+ingress, "{name: pay, port", "{name: cart, port"), diffFiles, exitOK, named},
+		{"class", edited(t, office+ingress, "class: internal", "class: nginx"), diffFiles, exitOK, named},
+		{"other annotation", edited(t, office+ingress, "team: one", "team: two"), diffFiles, exitOK, "!Ingress/"},
+	})
 }
 
 func TestDiffFindsSettingsInOtherObjects(t *testing.T) {
