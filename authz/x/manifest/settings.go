@@ -63,6 +63,10 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 		r.recordIngress(owner, metadata, spec)
 	case kind == "IstioRevision" && group == "sailoperator.io":
 		r.settingsOf(istio.Object{}).add("", spec)
+	case kind == "ApplicationSet" && group == "argoproj.io":
+		r.recordReleaseSettings(owner.Name, spec.valueAtPath("template.spec"))
+	case kind == "HelmChart" && group == "helm.cattle.io":
+		r.recordReleaseSettings(owner.Name, spec)
 	case !isKnown:
 	case kind == "Service":
 		for _, field := range []string{"type", "externalTrafficPolicy", "loadBalancerSourceRanges"} {
@@ -138,7 +142,7 @@ func (r *manifestReader) recordConfigMapSettings(configMap istio.Object, data *d
 	}
 }
 
-// recordReleaseSettings records the values of a Flux or Argo CD release of istiod.
+// recordReleaseSettings records the values of a Flux, Argo CD or k3s release of istiod.
 func (r *manifestReader) recordReleaseSettings(name string, spec *documentNode) {
 	record := func(chart string, values *documentNode) {
 		isIstiod := strings.Contains(name, "istiod") || (chart != "" && installsIstiod(chart))
@@ -147,12 +151,42 @@ func (r *manifestReader) recordReleaseSettings(name string, spec *documentNode) 
 		}
 	}
 	record(chartNameOf(spec), spec.memberValue("values"))
+	record(spec.stringField("chart"), parseEmbedded(spec.memberValue("valuesContent")))
+	if set := spec.memberValue("set"); set != nil {
+		r.recordProviderParameters(set.objectMembers)
+	}
 	for _, source := range append(slices.Clip(spec.memberValue("sources").elements()), spec.memberValue("source")) {
 		chart := cmp.Or(source.stringField("chart"), source.stringField("path"))
 		helm := source.memberValue("helm")
 		record(chart, helm.memberValue("valuesObject"))
 		record(chart, parseEmbedded(helm.memberValue("values")))
 		record(chart, helm.memberValue("parameters"))
+		var parameters []yamlMappingEntry
+		for _, p := range helm.memberValue("parameters").elements() {
+			parameter := yamlMappingEntry{name: p.stringField("name"), value: p.memberValue("value")}
+			parameters = append(parameters, parameter)
+		}
+		r.recordProviderParameters(parameters)
+	}
+}
+
+// recordProviderParameters records the Helm parameters that configure an extension provider,
+// such as meshConfig.extensionProviders[0].envoyExtAuthzHttp.failOpen. Policies refer to a
+// provider by name, so it skips those of a provider that no parameter names.
+func (r *manifestReader) recordProviderParameters(parameters []yamlMappingEntry) {
+	const prefix = MeshConfigField + ".extensionProviders["
+	names := map[string]string{} // by the part of a parameter that precedes "]."
+	for _, p := range parameters {
+		item, field, _ := strings.Cut(p.name, "].")
+		if strings.HasPrefix(item, prefix) && field == "name" && p.value != nil {
+			names[item] = p.value.scalarText
+		}
+	}
+	for _, p := range parameters {
+		item, field, _ := strings.Cut(p.name, "].")
+		if name, isNamed := names[item]; isNamed {
+			r.settingsOf(istio.Object{}).add(prefix+name+"]."+field, p.value)
+		}
 	}
 }
 

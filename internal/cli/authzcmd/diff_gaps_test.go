@@ -255,6 +255,35 @@ func TestDiffFindsSettingsInOtherObjects(t *testing.T) {
 	})
 }
 
+func TestDiffFindsProvidersInReleases(t *testing.T) {
+	const item = "meshConfig.extensionProviders[0]."
+	const http = item + "envoyExtAuthzHttp."
+	const values = "'meshConfig: {extensionProviders: [{name: sso, envoyExtAuthzHttp: " +
+		"{service: sso.auth.svc.cluster.local, port: 4180, failOpen: false, timeout: 1s}}]}'"
+	const source = "source: {chart: istiod, targetRevision: 1.27.0, helm: {"
+	const chart = "chart: istiod, version: 1.27.0, "
+	const parameters = "parameters: [{name: '" + item + "name', value: sso}, " +
+		"{name: '" + http + "failOpen', value: 'false'}, {name: '" + http + "timeout', value: 1s}]"
+	const set = "set: {'" + item + "name': sso, '" + http + "failOpen': 'false', '" + http + "timeout': 1s}"
+	const argo, k3s = "argoproj.io/v1alpha1", "helm.cattle.io/v1"
+	const template = "template: {spec: {" + source + "values: " + values + "}}}}"
+	for name, release := range map[string]string{
+		"parameters":     objectYAML(argo, "Application", "mesh", "", source+parameters+"}}"),
+		"ApplicationSet": objectYAML(argo, "ApplicationSet", "mesh", "", template),
+		"valuesContent":  objectYAML(k3s, "HelmChart", "mesh", "", chart+"valuesContent: "+values),
+		"set":            objectYAML(k3s, "HelmChart", "mesh", "", chart+set),
+	} {
+		unused := shopYAML() + release
+		used := unused + ssoPolicyYAML("cart")
+		runCommandCases(t, []commandCase{
+			{name, edited(t, used, "false", "true"), diffFiles, exitError, "shop/sso depends on a setting"},
+			{name + ", unused", edited(t, unused, "false", "true"), diffFiles, exitOK, "failOpen"},
+			{name + ", timeout", edited(t, used, " 1s", " 2s"), diffFiles, exitOK, "!depends on"},
+			{name + ", version", edited(t, used, "1.27.0", "1.27.1"), diffFiles, exitOK, "!depends on"},
+		})
+	}
+}
+
 func TestDiffFollowsPortsAndSelectors(t *testing.T) {
 	noAdminPort := shopYAML() + denyYAML("deny", serviceRef("cart"), "ports: ['9090']")
 	atPods := shopYAML() + policyYAML("deny", cartSelector+", action: DENY, rules: [{to: [{operation: {ports: ['9090']}}]}]")
