@@ -115,7 +115,7 @@ func (a *accountTest) awaitEcho(service string) {
 		if err != nil {
 			return err
 		}
-		defer conn.Close()
+		defer func() { _ = conn.Close() }()
 		return checkEcho(conn)
 	})
 }
