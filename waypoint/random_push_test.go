@@ -45,8 +45,9 @@ const (
 //   - If the push changed only ignored features, the responses are the same as
 //     before the push.
 //   - If Envoy would reject a route, the new waypoint is started without that
-//     route. The updated waypoint must return the same response or fail closed
-//     with status 500.
+//     route, and the updated waypoint must return the same response. Such a push
+//     changes nothing else, because that would wait for the fix. See
+//     [TestInvalidEditsNeverMixVersions].
 //   - The TCP sessions, WebSockets, streams and POST requests that were in
 //     flight passed each filter once. Each continues or is reset as
 //     [configPushSimulation.expectedSessionOutcome] specifies.
@@ -181,7 +182,6 @@ func (ps *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long m
 		for q, w := range want {
 			g := got[q]
 			switch {
-			case mistake && !same && strings.HasPrefix(g, "500 "):
 			case g != w:
 				t.Errorf("service %d, %s = %s, want a fresh waypoint's %s\nbefore %v\nnow %v\nCONNECT %v",
 					i, q, g, w, s.prevConfigFeatures, s.configFeatures, ps.connectTerminateFeatures)
@@ -361,7 +361,8 @@ func (ps *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipIn
 // randomlyChangeSettings returns a random configuration to push after the
 // configuration s. The result often differs only slightly from s.
 func (ps *configPushSimulation) randomlyChangeSettings(s listenerSettings) listenerSettings {
-	s = slices.Clone(s)
+	isMistake := func(f *testListenerFeature) bool { return f.supportLevel == featureInvalid }
+	s = slices.DeleteFunc(slices.Clone(s), isMistake)
 	at := ps.rng.IntN(len(s) + 1)
 	switch ps.rng.IntN(8) {
 	case 0, 1:
@@ -390,7 +391,7 @@ func (ps *configPushSimulation) pickRandomServiceFeatures() (s listenerSettings)
 		s = append(s, ps.randomConfigFeature(featureSupported))
 	}
 	if ps.rng.IntN(4) == 0 {
-		s = append(s, ps.randomConfigFeature(configSupportLevel(ps.rng.IntN(int(featureInvalid)+1))))
+		s = append(s, ps.randomConfigFeature(configSupportLevel(ps.rng.IntN(int(featureInvalid)))))
 	}
 	ps.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
 	return s

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -102,11 +103,11 @@ func (ps *configPushSimulation) expectedSessionOutcome(
 	switch {
 	case freshResult == sessionAdmitted && !ps.isDrainTimeoutShort:
 		return sessionContinues
-	case isHTTP && s.configFeatures.hasFeatureWithSupportLevel(featureInvalid):
-		// The chain either fails closed or keeps its last valid routes.
-		return sessionMayDrain
 	case ps.isDrainTimeoutShort && (failsClosed || newGuard || freshResult == sessionDenied):
 		return sessionIsReset
+	case failsClosed && strings.Contains(ps.connectTerminateFeatures.String(), "DENY of tunnels"):
+		// A denied tunnel is reset even if its Service fails closed.
+		return sessionMayDrain
 	case failsClosed:
 		return sessionContinues
 	case freshResult == sessionDenied && kind == sessionKindPendingPOST:
@@ -165,8 +166,7 @@ func (ps *configPushSimulation) checkSessionsAfterPush(
 			old.closeIfOpen()
 		}
 		got := s.openSession(kind, existingClients[kind], service)
-		if (got == sessionAdmitted) != (freshResult == sessionAdmitted) &&
-			(!s.configFeatures.hasFeatureWithSupportLevel(featureInvalid) || got == sessionAdmitted) {
+		if (got == sessionAdmitted) != (freshResult == sessionAdmitted) {
 			t.Errorf("service %d, new %s = %s, want a fresh waypoint's %s\nnow %v",
 				service, kind, got, freshResult, s.configFeatures)
 		}
