@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -280,16 +281,22 @@ func heldRoutesError(routes []failedRoute) error {
 	for _, r := range routes[:min(len(routes), maxReportedRoutes)] {
 		errs = append(errs, routeError(r.Route))
 	}
+	if more := len(routes) - maxReportedRoutes; more > 0 {
+		errs = append(errs, fmt.Errorf("%d more routes are invalid", more))
+	}
 	return errors.Join(errs...)
 }
 
 // dropNotesAbout removes the notes that say that the held routes fail closed.
 func (ch *compiledChain) dropNotesAbout(held []failedRoute) {
-	for _, r := range held[:min(len(held), maxReportedRoutes)] {
+	mistakes := map[string]bool{} // routes often share one
+	for _, r := range held {
 		for _, m := range r.Mistakes() {
-			ch.reportNotes = slices.DeleteFunc(ch.reportNotes, func(n Note) bool {
-				return strings.Contains(n.Text, m.Error())
-			})
+			mistakes[m.Error()] = true
 		}
+	}
+	for mistake := range mistakes {
+		quotesMistake := func(n Note) bool { return strings.Contains(n.Text, mistake) }
+		ch.reportNotes = slices.DeleteFunc(ch.reportNotes, quotesMistake)
 	}
 }

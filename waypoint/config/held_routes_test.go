@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -438,5 +439,24 @@ func TestHeldRouteReportsOnlyItsDeletedClusters(t *testing.T) {
 		if got != wantFailure {
 			t.Errorf("holding %s: report = %+v, want a failure: %v", path, report.Unapplied, wantFailure)
 		}
+	}
+}
+
+// The report names only the first few invalid routes. It must count the others, and
+// must not say that their requests are rejected.
+func TestReportCountsManyHeldRoutes(t *testing.T) {
+	c := New(fakeOptions())
+	oneChain(yamlChain{}).pushTo(t, c)
+	var routes strings.Builder
+	for i := range maxReportedRoutes + 2 {
+		fmt.Fprintf(&routes, `{match: {path: /%d}, route: {cluster: c},
+			request_headers_to_add: [{header: {key: h%[1]d, value: "100%%"}}]},`, i)
+	}
+	_, report := oneChain(yamlChain{routes: routes.String()}).pushTo(t, c)
+	if len(report.Notes) > 0 {
+		t.Errorf("notes = %+v, want none for held routes", report.Notes)
+	}
+	if len(report.Unapplied) != 1 || !strings.Contains(report.Unapplied[0].Reason, "2 more routes") {
+		t.Errorf("unapplied resources = %+v, want one that counts 2 more routes", report.Unapplied)
 	}
 }
