@@ -270,9 +270,6 @@ func TestFixNamesServiceAccountOfWaypoint(t *testing.T) {
 // TestUnprovedChangeIsUnsafe rolls back to a policy that denies every request too,
 // but only because ten headers cannot all have different ones of nine values.
 func TestUnprovedChangeIsUnsafe(t *testing.T) {
-	if testing.Short() {
-		t.Skip("the search runs until its limit")
-	}
 	t.Parallel()
 	const headers = 10
 	var values, rules []string
