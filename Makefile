@@ -303,8 +303,8 @@ PLATFORMS ?=
 
 release: ## Build all release artifacts in dist and test them; option: PLATFORMS=linux/amd64
 	cd release && go run . -version $(VERSION) -platforms '$(PLATFORMS)'
-	@# The tests build everything again, and CI runs them at the lowest priority
-	@# next to the lab, so they can exceed Go's default timeout of 10 minutes.
+	@# The tests build everything again, so they can exceed Go's default timeout of
+	@# 10 minutes.
 	cd release && RELEASE=$(CURDIR)/dist RELEASE_VERSION=$(VERSION) RELEASE_PLATFORMS='$(PLATFORMS)' go test -count=1 -v -timeout 30m ./...
 
 clean: ## Remove bin and dist

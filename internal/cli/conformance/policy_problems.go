@@ -16,7 +16,7 @@ import (
 
 // This file finds the policies that are attached to a proxy and still do not work.
 
-// findMisfit returns why the proxies in e cannot do what p asks of them, or "".
+// findMisfit returns why the proxies in e cannot enforce p as written, or "".
 func (c *policyChecker) findMisfit(p *anyPolicy, e istio.Enforcement) string {
 	// The ports of a Service are unknown if only the dump shows that it exists.
 	seesHTTP := func(by istio.EnforcedBy) bool {

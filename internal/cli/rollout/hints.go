@@ -11,7 +11,7 @@ import (
 )
 
 // This file words the advice that moves traffic. A command is printed only after
-// its effects have been predicted, and other advice says what it can allow.
+// its effects have been predicted, and other advice warns that it can open access.
 
 const (
 	// labelCaution follows the advice to change a waypoint label by hand.
@@ -76,7 +76,7 @@ func (r *repair) args(namespace string) []string {
 	return append(args, "--service-account", r.ServiceAccount, "-n", namespace)
 }
 
-// A repairForecast tells what a repair would do.
+// A repairForecast holds the predicted effects of a repair.
 type repairForecast struct {
 	command string // runs the repair
 	preview string // prints its changes and their fixes

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// This file edits a copy of the cluster, in order to ask what would happen.
+// This file edits a copy of the cluster, to predict the effects of a command.
 
 // gatewayTarget returns the entry of targetRefs for the named Gateway.
 func gatewayTarget(name string) targetRef {
