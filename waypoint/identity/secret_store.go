@@ -49,6 +49,9 @@ type SecretStore struct {
 	log     *slog.Logger
 	now     func() time.Time
 	watcher *fileWatcher
+	// matchedMountedRoot is whether the mounted root had signed the workload
+	// certificate when that arrived.
+	matchedMountedRoot atomic.Bool
 
 	// mu serializes writers. Readers use secretEntry.current without a lock.
 	mu              sync.Mutex
@@ -246,8 +249,13 @@ func (h *secretHolder) set(sec *secretVersion) (changed bool) {
 // chain, leaf first, and its private key. On error, the previous certificate is
 // kept.
 func (s *SecretStore) SetWorkloadCert(chainPEM, keyPEM []byte) error {
-	return s.setSecret(WorkloadSecret, computeSecretVersionHash(chainPEM),
+	err := s.setSecret(WorkloadSecret, computeSecretVersionHash(chainPEM),
 		newCertificateSecret(WorkloadSecret, chainPEM, keyPEM))
+	if err != nil {
+		return err
+	}
+	s.matchedMountedRoot.Store(s.verifyWithMountedRoot() == nil)
+	return nil
 }
 
 // sortedEntries returns all entries of the store, sorted by name.

@@ -29,6 +29,7 @@ func (s *listeningSocket) newAcceptor() *hbone.Acceptor {
 		TLSConfig:          s.tlsConfig,
 		H2Options:          s.h2Options,
 		OnOpen:             s.onConnOpened,
+		OnClose:            s.server.OnConnClose,
 		Handler:            s.serveConnect,
 		ShouldRejectStream: s.shouldRejectTunnel,
 		OnHandshakeError:   s.server.OnHandshakeError,
@@ -99,6 +100,9 @@ type hboneClient struct {
 // onConnOpened stores the addresses and TLS identities of c in c.UserData, for
 // use by all CONNECT requests on the connection.
 func (s *listeningSocket) onConnOpened(c *hbone.Conn) {
+	if s.server.OnConnOpen != nil {
+		s.server.OnConnOpen()
+	}
 	remote := hbone.AddrPort(c.RemoteAddr)
 	info := &hboneClient{
 		connectedAt: time.Now(),

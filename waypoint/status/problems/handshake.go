@@ -1,0 +1,187 @@
+package problems
+
+import (
+	"crypto/tls"
+	"errors"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+)
+
+// handshakeFailureTTL is how long a TLS handshake that failed because of a
+// certificate stays in the list of current problems, unless the failure recurs.
+// The time is long because a client with little traffic rarely tries to
+// reconnect.
+const handshakeFailureTTL = 5 * time.Minute
+
+// Unless a replaced root explains them, failures count as an outage only if they
+// are repeated and recent. A single one may be a person's probe of an idle waypoint.
+const (
+	minOutageFailures = 3
+	// outageWindow must contain a failure, and no connected client. It is short, so
+	// that the outage ends soon after a repair, even without traffic.
+	outageWindow = time.Minute
+)
+
+// A HandshakeMonitor reports TLS handshakes that fail because of certificates,
+// as happens when some peers still use the old root after the mesh's CA has
+// changed. Other failures, such as those caused by port scanners, are ignored.
+//
+// The failures are never an outage while another client is connected. A ztunnel
+// keeps its connection for minutes after its last request.
+type HandshakeMonitor struct {
+	ProblemNotifier Notifier
+	// RootReplaced is [identity.SecretStore.RootReplaced]. It may be nil.
+	RootReplaced func() bool
+
+	mu    sync.Mutex
+	state handshakeState
+}
+
+type handshakeState struct {
+	clientCertRejections handshakeFailures // the waypoint rejected a client
+	proxyCertRejections  handshakeFailures // a client rejected the waypoint
+	openConns            int               // whose handshakes have succeeded
+	lastClosedAt         time.Time
+}
+
+// handshakeFailures summarizes the recent TLS handshakes that failed for the
+// same kind of reason. It holds their count, the times of the first and last,
+// and the last client and error. A failure starts a new summary if it follows the
+// last one by more than handshakeFailureTTL.
+type handshakeFailures struct {
+	firstAt, lastAt time.Time
+	count           int
+	lastClient      string
+	lastErr         error
+}
+
+// RecordOpen records that a client has completed its handshake. The caller must
+// call [HandshakeMonitor.RecordClose] when that connection ends.
+func (h *HandshakeMonitor) RecordOpen() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.state.openConns++
+}
+
+// RecordClose records the end of a connection.
+func (h *HandshakeMonitor) RecordClose() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.state.openConns--
+	h.state.lastClosedAt = time.Now()
+}
+
+// RecordFailure records that the connection from remote failed with err. It may
+// be called for any failure, and ignores those that are unrelated to
+// certificates.
+func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
+	var verify *identity.VerifyError
+	var chain *tls.CertificateVerificationError
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f := &h.state.clientCertRejections
+	switch {
+	case errors.As(err, &verify), errors.As(err, &chain):
+	case isCertificateAlert(err):
+		f = &h.state.proxyCertRejections
+	default:
+		return
+	}
+	now := time.Now()
+	if !f.isRecent() {
+		*f = handshakeFailures{firstAt: now}
+	}
+	f.lastAt = now
+	f.lastErr = err
+	f.count++
+	f.lastClient, _, _ = net.SplitHostPort(remote.String())
+	h.ProblemNotifier.Notify()
+}
+
+// isCertificateAlert reports whether err is a TLS alert with which a client rejects
+// the proxy's certificate.
+func isCertificateAlert(err error) bool {
+	_, alert, ok := strings.Cut(err.Error(), "remote error: tls: ")
+	// After Istio is reinstalled, the new root has the name of the old one, so
+	// ztunnel reports a bad signature.
+	const badSignature = "error decrypting message"
+	return ok && (strings.Contains(alert, "certificate") || alert == badSignature)
+}
+
+// Problems implements [CheckFunc].
+func (h *HandshakeMonitor) Problems() []Problem {
+	h.mu.Lock()
+	s := h.state
+	h.mu.Unlock()
+	return append(
+		h.problemsOf(&s, &s.clientCertRejections,
+			"the waypoint rejects the certificates of clients, so they cannot connect"),
+		h.problemsOf(&s, &s.proxyCertRejections, "clients reject the waypoint's certificate")...)
+}
+
+// problemsOf returns the problem for the failures f, which are part of s, if there
+// is one.
+func (h *HandshakeMonitor) problemsOf(s *handshakeState, f *handshakeFailures, reason string) []Problem {
+	if f.count == 0 {
+		return nil
+	}
+	p := Problem{
+		Kind:          CertificateRejected,
+		Reason:        reason,
+		Error:         f.lastErr.Error(),
+		TrafficImpact: ServesNone,
+		Since:         f.firstAt,
+	}
+	count := " (" + strconv.Itoa(f.count) + " connections have failed so far)."
+	// This outage does not end by itself, so it has no expiry.
+	if !s.hadClientSince(f.lastAt) && h.RootReplaced != nil && h.RootReplaced() {
+		p.Reason += ", because the mesh has a new root certificate"
+		p.AllClients = true
+		p.Hint = "This happens after Istio is reinstalled. " +
+			"Restart this pod, and any ztunnel that started before the root changed" + count
+		return []Problem{p}
+	}
+	if !f.isRecent() {
+		return nil
+	}
+	p.Expires = f.lastAt.Add(handshakeFailureTTL)
+	p.Hint = f.advice() + count
+	windowStart := time.Now().Add(-outageWindow)
+	p.AllClients = f.count >= minOutageFailures && f.lastAt.After(windowStart) && !s.hadClientSince(windowStart)
+	if p.AllClients {
+		p.Reason += "; no client has been connected in the last minute"
+	} else {
+		p.AffectedScope = "client " + f.lastClient
+	}
+	return []Problem{p}
+}
+
+// hadClientSince reports whether a client was connected at any time after t.
+func (s *handshakeState) hadClientSince(t time.Time) bool {
+	return s.openConns > 0 || s.lastClosedAt.After(t)
+}
+
+func (f *handshakeFailures) isRecent() bool { return time.Since(f.lastAt) <= handshakeFailureTTL }
+
+// expiredAlert is the end of the error for a client's certificate_expired alert.
+// crypto/tls exports no value for it.
+const expiredAlert = "remote error: tls: expired certificate"
+
+// advice returns what to do about the last failure, as a sentence without its period.
+func (f *handshakeFailures) advice() string {
+	switch {
+	case identity.IsExpired(f.lastErr):
+		return "The certificate of the client's ztunnel has expired, as happens after a machine sleeps. " +
+			"Restart the ztunnel on the client's node"
+	case strings.HasSuffix(f.lastErr.Error(), expiredAlert):
+		return "The client finds that this pod's certificate has expired. " +
+			"If it is not renewed within a minute, check the clocks and restart this pod"
+	}
+	return "Check that the client's ztunnel and this pod have the same root certificate. " +
+		"Restart this pod if it has the older root, and otherwise restart the ztunnel"
+}
