@@ -20,7 +20,16 @@ import (
 // that its window has allowed. Otherwise the server backs off, and stays silent
 // long after the reader has resumed.
 func TestPausedFeedLosesNoSegment(t *testing.T) {
-	const backlog = 2 << 20
+	// Only the larger backlog makes the buffer grow.
+	for _, backlog := range []int64{20 << 10, 2 << 20} {
+		t.Run(fmt.Sprint(backlog), func(t *testing.T) {
+			t.Parallel()
+			testPausedFeed(t, backlog)
+		})
+	}
+}
+
+func testPausedFeed(t *testing.T, backlog int64) {
 	if err := CheckSmallBuffers(); err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)
 	}

@@ -186,3 +186,25 @@ func TestLockedBufferGrowsAgainOnceUnlocked(t *testing.T) {
 	s.lockBuffer(false)
 	readUntil(t, s, "the buffer has grown", func() bool { return kernelBufferSize(s) > size })
 }
+
+func TestBufferIsUnlockedAfterEveryRead(t *testing.T) {
+	s, server := dialSender(t, h2.NewBudget(0))
+	check := func(event string) {
+		if got := socketOption(s, unix.SOL_SOCKET, unix.SO_BUF_LOCK); got != 0 {
+			t.Errorf("after %s: SO_BUF_LOCK = %d, want 0", event, got)
+		}
+	}
+	check("dialing")
+	testutil.Must(server.Write([]byte("a")))
+	testutil.Must(s.Read(make([]byte, 1)))
+	check("data")
+	if _, err := s.readPooled(false); !errors.Is(err, h2.ErrWouldBlock) {
+		t.Fatalf("got the error %v, want ErrWouldBlock", err)
+	}
+	check("a read that would block")
+	testutil.NoError(t, s.SetReadDeadline(time.Now().Add(10*time.Millisecond)))
+	if _, err := s.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("got the error %v, want a timeout", err)
+	}
+	check("a timeout")
+}
