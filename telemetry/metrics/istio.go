@@ -64,6 +64,7 @@ const numSeriesCacheShards = 64
 // Mesh holds Istio's standard metrics. All methods are safe for concurrent use.
 type Mesh struct {
 	opts                MeshOptions
+	createdAt           time.Time
 	bucketBounds        [numStandardMetrics][]float64
 	seriesOverflowCount atomic.Uint64
 	exemplarCount       atomic.Int64 // across all series
@@ -129,6 +130,7 @@ func NewMesh(o MeshOptions) *Mesh {
 	}
 	m := &Mesh{
 		opts:              o,
+		createdAt:         o.Now(),
 		seriesByLabels:    map[seriesID]*timeSeriesGroup{},
 		values:            map[valueKey]*metricValue{},
 		statsConfigs:      map[string]weak.Pointer[statsConfig]{},
@@ -250,7 +252,7 @@ type Connection struct {
 func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
 	s := c.seriesFor(r, c.Values(r), seriesKindTCP, 0, 0, r.Flags, 0)
 	s.openConns.Add(1)
-	s.updateLastUsedTime(c.meshMetrics.opts.Now().Unix())
+	s.updateLastUsedTime(c.meshMetrics.currentSecond())
 	s.valuePerMetric[0].sum.Add(1)
 	return Connection{series: s, filterChainMetrics: c}
 }
@@ -275,7 +277,7 @@ func (c *Connection) Close(r *telemetry.Record) {
 	}
 	c.Report(r)
 	c.series.valuePerMetric[1].sum.Add(1)
-	c.series.updateLastUsedTime(c.filterChainMetrics.meshMetrics.opts.Now().Unix())
+	c.series.updateLastUsedTime(c.filterChainMetrics.meshMetrics.currentSecond())
 	c.series.openConns.Add(-1)
 	c.series = nil
 	c.filterChainMetrics.observeCustomMetrics(r)
@@ -308,7 +310,7 @@ func (c *Chain) seriesFor(
 	if r.Service == nil || c.config.hostFallback || isFallbackCluster(r.UpstreamCluster) {
 		_, k.destinationName, _ = destinationServiceLabels(r, c.config.hostFallback)
 	}
-	now := r.Start.Unix() + int64(d/time.Second)
+	now := c.meshMetrics.secondOf(r.Start) + int64(d/time.Second)
 	sd := &c.meshMetrics.seriesCacheShards[k.shardIndex()]
 	if last := sd.lastFoundEntry.Load(); last != nil && last.key == k {
 		// The order matters; see removeIdleLocked.
@@ -427,7 +429,7 @@ func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *timeSeriesGroup 
 // workloads change faster than their keys expire. Eviction does not remove the
 // key's series, which can still be found by its labels.
 func (m *Mesh) cacheSeries(k seriesKey, s *timeSeriesGroup, now int64) {
-	s.updateLastUsedTime(max(now, m.opts.Now().Unix()))
+	s.updateLastUsedTime(max(now, m.currentSecond()))
 	k.destinationName = strings.Clone(k.destinationName) // may point into the request's headers
 	e := &seriesCacheEntry{key: k, timeSeriesGroup: s}
 	e.recentlyUsed.Store(true)
@@ -582,25 +584,25 @@ func (m *Mesh) sweepIdleSeries(now time.Time) {
 func (m *Mesh) removeIdleLocked(now time.Time, maxIdle time.Duration) {
 	m.lastIdleSweepTime = now
 	maps.DeleteFunc(m.statsConfigs, func(_ string, p weak.Pointer[statsConfig]) bool { return p.Value() == nil })
-	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
+	second, maxIdleSeconds := m.secondOf(now), int64(maxIdle/time.Second)
 	m.forEachCacheShard(func(sh *seriesCacheShard) {
 		last := sh.lastFoundEntry.Load()
-		if last != nil && (!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
+		if last != nil && (!last.recentlyUsed.Load() || last.isExpired(second, maxIdleSeconds)) {
 			sh.lastFoundEntry.Store(nil) // let the entry be garbage collected
 		}
 		for k, e := range sh.entries {
 			// A key that overflowed may fit within the limit now.
-			if !e.recentlyUsed.Swap(false) || e.isExpired(unix, maxIdleSeconds) || e.isOverflow {
+			if !e.recentlyUsed.Swap(false) || e.isExpired(second, maxIdleSeconds) || e.isOverflow {
 				delete(sh.entries, k)
 			}
 		}
 	})
 	for id, s := range m.seriesByLabels {
-		if !s.isExpired(unix, maxIdleSeconds) {
+		if !s.isExpired(second, maxIdleSeconds) {
 			continue
 		}
 		s.deleted.Store(true)
-		if !s.isExpired(unix, maxIdleSeconds) {
+		if !s.isExpired(second, maxIdleSeconds) {
 			s.deleted.Store(false)
 			continue
 		}

@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
@@ -71,9 +72,9 @@ type timeSeriesGroup struct {
 	isOverflow     bool        // counts requests beyond MaxSeries
 	deleted        atomic.Bool // expired and removed by a sweep
 
-	lastUsedUnixSeconds atomic.Int64
-	openConns           atomic.Int64 // open TCP connections prevent expiry
-	idleTimeoutSeconds  int64        // idle timeout; guarded by Mesh.mu
+	lastUsedSecond     atomic.Int64 // see [Mesh.secondOf]
+	openConns          atomic.Int64 // open TCP connections prevent expiry
+	idleTimeoutSeconds int64        // idle timeout; guarded by Mesh.mu
 }
 
 // A valueKey identifies a [metricValue] as Prometheus does, by its metric and
@@ -98,17 +99,22 @@ type metricValue struct {
 	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar
 }
 
-// updateLastUsedTime records that s was used at the Unix time now. It writes
-// only when the second has changed, to avoid cache line contention between
-// CPUs.
+// secondOf returns t as the number of seconds since m was created. Unlike Unix
+// time, that follows the monotonic clock, so series outlast a machine's sleep.
+func (m *Mesh) secondOf(t time.Time) int64 { return int64(t.Sub(m.createdAt) / time.Second) }
+
+func (m *Mesh) currentSecond() int64 { return m.secondOf(m.opts.Now()) }
+
+// updateLastUsedTime records that s was used in the second now. It writes only
+// when the second has changed, to avoid cache line contention between CPUs.
 func (s *timeSeriesGroup) updateLastUsedTime(now int64) {
-	if s.lastUsedUnixSeconds.Load() < now {
-		s.lastUsedUnixSeconds.Store(now)
+	if s.lastUsedSecond.Load() < now {
+		s.lastUsedSecond.Store(now)
 	}
 }
 
 func (s *timeSeriesGroup) isExpired(now, maxIdleSeconds int64) bool {
-	return s.openConns.Load() == 0 && now-s.lastUsedUnixSeconds.Load() > min(s.idleTimeoutSeconds, maxIdleSeconds)
+	return s.openConns.Load() == 0 && now-s.lastUsedSecond.Load() > min(s.idleTimeoutSeconds, maxIdleSeconds)
 }
 
 // A histogram counts integer observations per bucket. The counts are made
