@@ -14,6 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 )
 
 // updateTimeout is how long after a measurement a proxy may take to acknowledge
@@ -21,7 +22,7 @@ import (
 const updateTimeout = time.Minute
 
 // A disturbance is the updates and scrapes during one measurement. The updates
-// are built in advance, because building them would delay the load generator.
+// are built and serialized in advance, because that would delay the load generator.
 type disturbance struct {
 	mesh   *meshRun
 	events []disturbanceEvent
@@ -48,8 +49,9 @@ func eventTimes(window, interval time.Duration, phase float64) []time.Duration {
 func (m *meshRun) planDisturbance(window time.Duration) (*disturbance, error) {
 	d := &disturbance{mesh: m}
 	push := func(at time.Duration, r *discoveryv3.Resource) {
+		update := adstest.NewUpdate(r)
 		d.events = append(d.events, disturbanceEvent{at, func(context.Context) error {
-			_, err := m.control.Push([]*discoveryv3.Resource{r})
+			_, err := m.control.PushUpdate(update)
 			return err
 		}})
 	}

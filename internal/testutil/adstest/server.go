@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -47,12 +46,6 @@ type proxy struct {
 	queued       chan struct{} // signals an addition to queue
 }
 
-// A batch holds responses that are sent back to back.
-type batch struct {
-	responses []*response
-	started   chan<- time.Time // if not nil, receives the time of the first byte
-}
-
 // Start serves resources on addr until the server is closed.
 func Start(addr string, resources ...*discoveryv3.Resource) (*Server, error) {
 	s := &Server{
@@ -84,7 +77,8 @@ func (s *Server) Restart() error {
 	s.mu.Unlock()
 	// istiod accepts a keepalive ping every 15 seconds. gRPC's default of five
 	// minutes would disconnect an idle waypoint, which sends one every 30 seconds.
-	server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 15 * time.Second}))
+	pings := grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 15 * time.Second})
+	server := grpc.NewServer(pings, grpc.ForceServerCodecV2(newCodec()))
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, Script(s.serveStream))
 	s.addr = l.Addr().String()
 	s.grpcServer = server
@@ -214,24 +208,4 @@ func (s *Server) enqueueLocked(p *proxy, b batch) {
 	case p.queued <- struct{}{}:
 	default:
 	}
-}
-
-// send serializes all responses, and then sends them.
-func (b batch) send(stream Stream, firstNonce int) error {
-	encoded := make([]grpc.PreparedMsg, len(b.responses))
-	for i, r := range b.responses {
-		r.Nonce = strconv.Itoa(firstNonce + i)
-		if err := encoded[i].Encode(stream, r); err != nil {
-			return err
-		}
-	}
-	if b.started != nil {
-		b.started <- time.Now()
-	}
-	for i := range encoded {
-		if err := stream.SendMsg(&encoded[i]); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -76,18 +76,35 @@ func (s *Server) StoreWithoutPush(r *discoveryv3.Resource) {
 // before the first byte was sent, so that a measurement of the proxy excludes
 // the time spent on serialization.
 func (s *Server) Push(resources []*discoveryv3.Resource) (time.Time, error) {
-	return s.push(resources, nil)
+	return s.PushUpdate(NewUpdate(resources...))
 }
 
-func (s *Server) push(resources []*discoveryv3.Resource, removed map[string][]string) (time.Time, error) {
+// An Update holds resources that are already serialized.
+type Update struct {
+	resources []*discoveryv3.Resource
+	batch     batch
+}
+
+// NewUpdate serializes resources for [Server.PushUpdate]. A load generator calls
+// it before a measurement, because a large resource would delay its requests.
+func NewUpdate(resources ...*discoveryv3.Resource) Update { return newUpdate(resources, nil) }
+
+func newUpdate(resources []*discoveryv3.Resource, removed map[string][]string) Update {
+	b := newBatch(resources, removed)
+	b.encode()
+	return Update{resources: resources, batch: b}
+}
+
+// PushUpdate is like [Server.Push] for resources that are already serialized.
+func (s *Server) PushUpdate(u Update) (time.Time, error) {
 	s.mu.Lock()
-	for _, r := range resources {
+	for _, r := range u.resources {
 		s.listLocked(typeOf(r)).put(r)
 	}
 	proxies := slices.Collect(maps.Keys(s.proxies))
 	started := make(chan time.Time, len(proxies))
 	for _, p := range proxies {
-		b := newBatch(resources, removed)
+		b := u.batch
 		b.started = started
 		s.enqueueLocked(p, b)
 	}
@@ -128,33 +145,6 @@ func (s *Server) ReplaceResources(all []*discoveryv3.Resource) error {
 		removed[typeURL] = list.deleteFunc(func(name string) bool { return !kept[[2]string{typeURL, name}] })
 	}
 	s.mu.Unlock()
-	_, err := s.push(changed, removed)
+	_, err := s.PushUpdate(newUpdate(changed, removed))
 	return err
-}
-
-// newBatch returns one response for each run of resources of the same type,
-// followed by the removals, which are listed by type URL.
-func newBatch(resources []*discoveryv3.Resource, removed map[string][]string) batch {
-	var b batch
-	var last *response
-	for _, r := range resources {
-		if last.GetTypeUrl() != typeOf(r) {
-			last = &response{TypeUrl: typeOf(r)}
-			b.responses = append(b.responses, last)
-		}
-		last.Resources = append(last.Resources, r)
-	}
-	for _, typeURL := range slices.Sorted(maps.Keys(removed)) {
-		if names := removed[typeURL]; len(names) > 0 {
-			b.responses = append(b.responses, &response{TypeUrl: typeURL, RemovedResources: names})
-		}
-	}
-	return b
-}
-
-func (s *Server) listLocked(typeURL string) *resourceList {
-	if s.byType[typeURL] == nil {
-		s.byType[typeURL] = &resourceList{indexByName: map[string]int{}}
-	}
-	return s.byType[typeURL]
 }
