@@ -143,3 +143,21 @@ func runShortMeasurement(t *testing.T, lab *Lab, kind proxyproc.ProxyKind, scena
 	}
 	return s
 }
+
+// TestIdleProxiesRunSideBySide verifies that both proxies answer the scrapes and
+// probes of the idle scenario while they share the machine.
+func TestIdleProxiesRunSideBySide(t *testing.T) {
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
+	testutil.NoError(t, err)
+	lab := testutil.Must(NewLab())
+	for i, kind := range []proxyproc.ProxyKind{proxyproc.Waypoint(binary), proxyproc.Envoy("")} {
+		t.Run(kind.Name, func(t *testing.T) {
+			t.Parallel()
+			s, err := testutil.Must(lab.Sibling(i+1)).Measure(t.Context(), kind, idleScenarios()[0])
+			testutil.NoError(t, err)
+			if s.Memory.AnonymousBytes == 0 {
+				t.Errorf("got the sample %+v, want anonymous memory", s)
+			}
+		})
+	}
+}

@@ -14,11 +14,12 @@ import (
 // no peak of the working set or of anonymous memory.
 const memoryPollInterval = 100 * time.Millisecond
 
-// A memoryMeter measures the memory of one proxy process.
+// A memoryMeter measures the memory of one proxy.
 type memoryMeter struct {
-	cgroup *proxyproc.Cgroup // nil if the working set is not measured
-	pid    int
-	stop   func()
+	cgroup      *proxyproc.Cgroup // nil if the working set is not measured
+	pid         int
+	hasChildren bool
+	stop        func()
 
 	mu   sync.Mutex
 	last proxyproc.MemoryUsage
@@ -39,7 +40,7 @@ func (l *Lab) startProxy(
 	}
 	// With all statistics, Envoy would use more memory than it does in Istio.
 	setup.IstioStats = true
-	m := &memoryMeter{cgroup: setup.Cgroup}
+	m := &memoryMeter{cgroup: setup.Cgroup, hasChildren: setup.PilotAgent != ""}
 	proxy, err := kind.Start(ctx, setup)
 	if err != nil {
 		m.removeCgroup()
@@ -78,10 +79,35 @@ func (m *memoryMeter) read() (proxyproc.MemoryUsage, error) {
 	if m.cgroup != nil {
 		var cgroupErr error
 		u.WorkingSetBytes, cgroupErr = m.cgroup.WorkingSet()
-		err = errors.Join(err, cgroupErr)
+		others, othersErr := m.anonymousBytesOfOthers()
+		u.AnonymousBytes += others
+		err = errors.Join(err, cgroupErr, othersErr)
 	}
 	u.PeakWorkingSetBytes = max(m.last.PeakWorkingSetBytes, u.WorkingSetBytes)
 	u.PeakAnonymousBytes = max(m.last.PeakAnonymousBytes, u.AnonymousBytes)
 	m.last = u
 	return u, err
+}
+
+// anonymousBytesOfOthers returns the anonymous memory of the processes that the
+// proxy has started, as pilot-agent starts Envoy.
+func (m *memoryMeter) anonymousBytesOfOthers() (sum int64, err error) {
+	if !m.hasChildren {
+		return 0, nil
+	}
+	pids, err := m.cgroup.PIDs()
+	if err != nil {
+		return 0, err
+	}
+	for _, pid := range pids {
+		if pid == m.pid {
+			continue
+		}
+		u, err := proxyproc.MemoryOf(pid)
+		if err != nil {
+			return 0, err
+		}
+		sum += u.AnonymousBytes
+	}
+	return sum, nil
 }

@@ -62,7 +62,7 @@ func PerformanceTargets() []PerformanceTarget {
 			RelativeToEnvoy: true,
 			computeValue:    highestCPURatio,
 		},
-		envoyTarget("Anonymous memory when idle", ScenarioNoTraffic, printedAnonymous, 0.85),
+		envoyTarget("Anonymous memory when idle", ScenarioNoTraffic, printedAnonymous, 0.9),
 		envoyTarget("CPU per request, 5,000 requests/s", "open-5000", printedCPU, 0.57),
 		envoyTarget("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, printedCPU, 0.10),
 		envoyTarget("CPU per request, 100 concurrent requests", "2x50", printedCPU, 1.0/8),

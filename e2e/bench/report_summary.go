@@ -27,6 +27,8 @@ type Report struct {
 	WarmupSeconds  float64 `json:"warmup_seconds,omitempty"`
 	// TailRequests is the minimum number of requests per measurement of tail latency.
 	TailRequests int `json:"tail_requests,omitempty"`
+	// IdleSeconds is how long the aged scenarios ran.
+	IdleSeconds float64 `json:"idle_seconds,omitempty"`
 	// LongSeconds and LongWarmupSeconds apply to open loops and the mesh workload.
 	LongSeconds       float64  `json:"long_seconds,omitempty"`
 	LongWarmupSeconds float64  `json:"long_warmup_seconds,omitempty"`
@@ -79,6 +81,7 @@ func (r *Report) Merge(later *Report) {
 	r.WarmupSeconds = later.WarmupSeconds
 	r.LongSeconds = later.LongSeconds
 	r.LongWarmupSeconds = later.LongWarmupSeconds
+	r.IdleSeconds = later.IdleSeconds
 	r.TailRequests = later.TailRequests
 	r.ProxyNames = later.ProxyNames
 	r.ReferenceProxy = later.ReferenceProxy

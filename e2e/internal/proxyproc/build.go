@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -30,9 +31,9 @@ func ModuleRoot(ctx context.Context) (string, error) {
 // Build compiles the package pkg of the module in dir and writes the executable
 // to binary. Like a release build, it disables cgo, because linking with the
 // system's C library makes the binary larger.
-func Build(ctx context.Context, dir, pkg, binary string) error {
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", binary,
-		pkg)
+func Build(ctx context.Context, dir, pkg, binary string, flags ...string) error {
+	args := slices.Concat([]string{"build", "-trimpath", "-ldflags=-s -w", "-o", binary}, flags, []string{pkg})
+	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {

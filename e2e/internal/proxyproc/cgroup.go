@@ -11,11 +11,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// A Cgroup is a memory cgroup for one proxy process. It measures memory as the
+// A Cgroup is a memory cgroup for one proxy. It measures memory as the
 // kubelet does for a container.
 type Cgroup struct {
 	dir, copyDir           string
@@ -89,20 +90,49 @@ func (c *Cgroup) WorkingSet() (int64, error) {
 	return max(usage-inactive, 0), nil
 }
 
+// PIDs returns the processes in the cgroup.
+func (c *Cgroup) PIDs() ([]int, error) {
+	text, err := os.ReadFile(filepath.Join(c.dir, "cgroup.procs"))
+	if err != nil {
+		return nil, err
+	}
+	var pids []int
+	for field := range strings.FieldsSeq(string(text)) {
+		pid, err := strconv.Atoi(field)
+		if err != nil {
+			return nil, err
+		}
+		pids = append(pids, pid)
+	}
+	return pids, nil
+}
+
+// uncachedCopy returns the path of a copy of an executable that is not in the page
+// cache.
+func (c *Cgroup) uncachedCopy(path string) (string, error) {
+	binary := filepath.Join(c.copyDir, url.PathEscape(filepath.Dir(path))+"-"+filepath.Base(path))
+	if _, err := os.Stat(binary); errors.Is(err, fs.ErrNotExist) {
+		content, err := os.ReadFile(path)
+		if err != nil {
+			return "", err
+		}
+		// A child that is forked meanwhile would hold the file open for writing, and
+		// the copy could not be executed.
+		syscall.ForkLock.RLock()
+		err = os.WriteFile(binary, content, 0o700)
+		syscall.ForkLock.RUnlock()
+		if err != nil {
+			return "", err
+		}
+	}
+	return binary, dropPageCache(binary)
+}
+
 // adopt changes cmd so that it joins the cgroup before it loads an uncached
 // copy of its executable.
 func (c *Cgroup) adopt(cmd *exec.Cmd) error {
-	binary := filepath.Join(c.copyDir, url.PathEscape(filepath.Dir(cmd.Path))+"-"+filepath.Base(cmd.Path))
-	if _, err := os.Stat(binary); errors.Is(err, fs.ErrNotExist) {
-		content, err := os.ReadFile(cmd.Path)
-		if err != nil {
-			return err
-		}
-		if err := os.WriteFile(binary, content, 0o700); err != nil {
-			return err
-		}
-	}
-	if err := dropPageCache(binary); err != nil {
+	binary, err := c.uncachedCopy(cmd.Path)
+	if err != nil {
 		return err
 	}
 	cmd.Path = "/bin/sh"

@@ -38,6 +38,9 @@ type ProxySetup struct {
 	Cgroup *Cgroup
 	// IstioStats limits Envoy to the statistics that Istio enables by default.
 	IstioStats bool
+	// PilotAgent, if set, is the executable that starts Envoy and relays its xDS
+	// stream, as in a pod. It requires Cgroup, and other proxies ignore it.
+	PilotAgent string
 }
 
 // startCommand starts cmd on the proxy's CPUs, with its standard output
@@ -134,6 +137,9 @@ func Envoy(binary string) ProxyKind {
 		SupportsXDS: true,
 		IsEnvoy:     true,
 		Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
+			if s.PilotAgent != "" {
+				return startEnvoyPod(ctx, s, binary)
+			}
 			bootstrap, err := envoyBootstrap(s)
 			if err == nil && s.IstioStats {
 				bootstrap, err = testmesh.WithIstioStats(bootstrap)

@@ -23,6 +23,9 @@ func Scrape(ctx context.Context, p Proxy) (err error) {
 	case *waypointProcess:
 		want = "istio_requests_total"
 		text, err = scrapeStart(ctx, fmt.Sprintf("http://127.0.0.1:%d/stats/prometheus", p.statusPort))
+	case *envoyPod:
+		want = "rbac_allowed"
+		text, err = httpGet(ctx, fmt.Sprintf("http://127.0.0.1:%d/stats/prometheus", p.agent.statusPort))
 	default:
 		return fmt.Errorf("%T has no metrics", p)
 	}
@@ -30,6 +33,20 @@ func Scrape(ctx context.Context, p Proxy) (err error) {
 		return fmt.Errorf("/stats/prometheus lacks %s", want)
 	}
 	return err
+}
+
+// Probe sends the kubelet's readiness probe to Envoy or gowaypoint.
+func Probe(ctx context.Context, p Proxy) error {
+	switch p := p.(type) {
+	case *envoy.Process:
+		_, err := p.AdminRequest(ctx, http.MethodGet, "/ready")
+		return err
+	case *waypointProcess:
+		return p.probeReady(ctx)
+	case *envoyPod:
+		return p.agent.probeReady(ctx)
+	}
+	return fmt.Errorf("%T has no readiness probe", p)
 }
 
 // scrapeStart downloads a whole compressed scrape, as Prometheus does, and

@@ -272,8 +272,30 @@ func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	return json.Marshal(adsBootstrap(grpcCluster("control", at), id))
+}
+
+// EnvoyAgentBootstrap is like [EnvoyADSBootstrap] for an Envoy that pilot-agent
+// starts. It reaches the control plane through the agent, and keeps only Istio's
+// default statistics.
+func EnvoyAgentBootstrap(adminPort int, id *Identity) ([]byte, error) {
+	socket := jsonObject{"pipe": jsonObject{"path": "./etc/istio/proxy/XDS"}}
+	b := adsBootstrap(grpcClusterAt("control", socket), id)
+	b["admin"] = jsonObject{"address": jsonObject{
+		"socket_address": jsonObject{"address": "127.0.0.1", "port_value": adminPort},
+	}}
+	text, err := json.Marshal(b)
+	if err != nil {
+		return nil, err
+	}
+	return WithIstioStats(text)
+}
+
+// adsBootstrap returns a bootstrap configuration with the given cluster, which must
+// be named "control", as its control plane.
+func adsBootstrap(control jsonObject, id *Identity) jsonObject {
 	ads := jsonObject{"ads": jsonObject{}, "initial_fetch_timeout": "0s", "resource_api_version": "V3"}
-	return json.Marshal(jsonObject{
+	return jsonObject{
 		"node":                 jsonObject{"id": "bench", "cluster": "bench"},
 		"bootstrap_extensions": internalListenerExtension(),
 		"dynamic_resources": jsonObject{
@@ -288,23 +310,29 @@ func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 		},
 		"static_resources": jsonObject{
 			"secrets":  staticSecrets(id),
-			"clusters": []any{grpcCluster("control", at)},
+			"clusters": []any{control},
 		},
-	})
+	}
 }
 
 // grpcCluster returns a static HTTP/2 cluster with a single plaintext server at
 // the given address.
 func grpcCluster(name string, at netip.AddrPort) jsonObject {
+	return grpcClusterAt(name, jsonObject{
+		"socket_address": jsonObject{"address": at.Addr().String(), "port_value": at.Port()},
+	})
+}
+
+// grpcClusterAt is like grpcCluster for an address in Envoy's form.
+func grpcClusterAt(name string, address jsonObject) jsonObject {
 	return jsonObject{
 		"name":            name,
 		"type":            "STATIC",
 		"connect_timeout": "5s",
 		"load_assignment": jsonObject{"cluster_name": name,
 			"endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
-				"address": jsonObject{
-					"socket_address": jsonObject{"address": at.Addr().String(), "port_value": at.Port()},
-				}}}}}}},
+				"address": address,
+			}}}}}},
 		"typed_extension_protocol_options": jsonObject{
 			"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": jsonObject{
 				"@type":                "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",

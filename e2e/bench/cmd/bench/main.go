@@ -34,7 +34,7 @@ type commandFlags struct {
 	proxyCPUs, loadGeneratorCPUs, profileDir                 string
 	baselineBinary                                           string
 	longSeconds, longWarmupSeconds                           float64
-	measureSeconds, warmupSeconds                            float64
+	measureSeconds, warmupSeconds, idleSeconds               float64
 	rounds, tailRequests                                     int
 	checkTargets, allowTargetTolerance, listScenarios, debug bool
 	scenarioSet, reportFile, savedResultFiles                string
@@ -54,11 +54,13 @@ func main() {
 	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "set of scenarios to run: short, default or full")
 	flag.StringVar(&o.proxyNames, "subjects", defaultProxyNames,
 		"comma-separated proxies: envoy, waypoint, baseline, haproxy or nethttp; printed ratios are to the first")
-	// The defaults for time keep a run of the default set under an hour.
+	// The defaults for time keep a run of the default set to about an hour.
 	flag.Float64Var(&o.longSeconds, "long-seconds", 10, "like -seconds, for fixed-rate scenarios and the mesh workload")
 	flag.Float64Var(&o.longWarmupSeconds, "long-warm", 3, "like -warm, for fixed-rate scenarios and the mesh workload")
 	flag.Float64Var(&o.measureSeconds, "seconds", 2, "duration of each measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 0.5, "duration of the warm-up before each measurement, in seconds")
+	// Without any collection, scrapes would fill the heap's headroom in four minutes.
+	flag.Float64Var(&o.idleSeconds, "idle-seconds", 360, "duration of the scenarios idle and idle-pod, in seconds")
 	flag.IntVar(&o.tailRequests, "tail-requests", 25_000,
 		"minimum number of requests per measurement in the scenarios that measure tail latency")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds; 0 only reads the -from files")
