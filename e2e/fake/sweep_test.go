@@ -14,6 +14,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -191,11 +192,13 @@ func (r *sweepRun) judge(v variant, how string) (differences []string) {
 	r.apply(v.kind, v.after)
 	o := r.observe()
 	report := r.Waypoint.ConfigReport()
+	onlyOursFails := false
 	for i, ours := range o.ours {
 		if ours == o.envoy[i] {
 			continue
 		}
 		differences = append(differences, fmt.Sprintf("%s %s/%s", how, ours, o.envoy[i]))
+		onlyOursFails = onlyOursFails || isFailure(ours)
 		if opensAccess(ours, o.envoy[i]) {
 			r.errorf("%s (%s): only Envoy denies %s", v.id, how, r.probes[i].sourceText)
 		}
@@ -212,8 +215,7 @@ func (r *sweepRun) judge(v variant, how string) (differences []string) {
 			differences = append(differences, "unpredicted")
 		}
 	}
-	isFailure := regexp.MustCompile(` (5..|408|closed|silent)/`).MatchString
-	if slices.ContainsFunc(differences, isFailure) && len(predicted) == 0 {
+	if onlyOursFails && len(predicted) == 0 {
 		differences = append(differences, "unpredicted")
 	}
 	switch rejected, reported := len(o.rejections) > 0, r.nacks() != ""; {
@@ -226,6 +228,12 @@ func (r *sweepRun) judge(v variant, how string) (differences []string) {
 	fmt.Printf("%s (%s): %q\n\tunapplied: %.300q\n\tNACK: %.300q\n\tEnvoy: %q\n",
 		v.id, how, differences, fmt.Sprint(report.Unapplied), r.nacks(), o.rejections)
 	return differences
+}
+
+// isFailure reports whether a probe's status shows that the proxy did not serve it.
+func isFailure(status string) bool {
+	code, _ := strconv.Atoi(status) // zero for gRPC and TCP
+	return code >= 500 || code == 408 || status == "closed" || status == "silent"
 }
 
 // opensAccess reports whether only Envoy's status shows a denial. A 500, or gRPC's
