@@ -92,6 +92,7 @@ linters:
             - github.com/gowaypoint/gowaypoint/telemetry
             - github.com/gowaypoint/gowaypoint/authz/x/redact
             - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch
+            - github.com/gowaypoint/gowaypoint/internal/configwarning
             - github.com/gowaypoint/gowaypoint/internal/istioname
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
@@ -78,16 +79,17 @@ func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs
 
 		to, err := compileSink(l, out, o, report)
 		if err != nil {
-			report("%v; this access log is disabled", err)
+			report("%v; %s", err, configwarning.LogDisabled)
 			continue
 		}
 		if to == nil {
-			report("loggers of type %s are not supported; this access log is disabled", l.GetTypedConfig().GetTypeUrl())
+			report("loggers of type %s %s; %s",
+				l.GetTypedConfig().GetTypeUrl(), configwarning.AreUnsupported, configwarning.LogDisabled)
 			continue
 		}
 		f, err := compileFilter(l.GetFilter(), filterOptions{o.CEL, report})
 		if err != nil {
-			report("filter: %v; this access log is disabled", err)
+			report("filter: %v; %s", err, configwarning.LogDisabled)
 			continue
 		}
 		logs.loggers = append(logs.loggers, filteredSink{f, to})

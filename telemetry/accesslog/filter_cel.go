@@ -3,6 +3,8 @@ package accesslog
 import (
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	celv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/filters/cel/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 )
 
 // compileExtensionFilter compiles a CEL filter, which istiod generates from
@@ -23,12 +25,12 @@ func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (re
 	if err != nil {
 		// Envoy would reject the listener. Logging too much is better than an
 		// outage.
-		o.reportUnsupported("filter.extension_filter.expression: %v; all requests are logged", err)
+		o.reportUnsupported("%s%v; all requests are logged", configwarning.InvalidLogFilter, err)
 		return matchAll, nil
 	}
 	for _, name := range program.Unavailable() {
-		o.reportUnsupported("filter.extension_filter.expression: attribute %s is not supported and is always unset",
-			name)
+		o.reportUnsupported("filter.extension_filter.expression: attribute %s %s and is always unset",
+			name, configwarning.IsUnsupported)
 	}
 	return program.Bool, nil
 }

@@ -10,6 +10,7 @@ import (
 	"cel.dev/cel-go/common/stdlib"
 	"cel.dev/cel-go/common/types"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
@@ -82,7 +83,8 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 		}
 	case ast.StructKind:
 		if c.err == nil {
-			c.err = fmt.Errorf("constructing messages such as %q is not supported", e.AsStruct().TypeName())
+			c.err = fmt.Errorf("constructing messages such as %q %s",
+				e.AsStruct().TypeName(), configwarning.IsUnsupported)
 		}
 	case ast.ComprehensionKind:
 		f := e.AsComprehension()
@@ -91,7 +93,7 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 		if len(locals) > 0 && c.err == nil {
 			// The cost of nested macros would be quadratic in the size of
 			// client input. Envoy's access log supports no macros at all.
-			c.err = errors.New("nested macros (all, exists, map, filter) are not supported")
+			c.err = errors.New("nested macros (all, exists, map, filter) " + configwarning.AreUnsupported)
 		}
 		inner := []string{f.IterVar(), f.AccuVar(), f.IterVar2()}
 		c.walk(f.LoopCondition(), inner)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
@@ -25,12 +26,12 @@ func compileCEL(p formatToken, o Options, typed bool) (operator, error) {
 		if o.Report == nil {
 			return nil, err
 		}
-		o.Report("%" + p.command + "% prints nothing: " + err.Error())
+		o.Report("%" + p.command + "% " + configwarning.InvalidOperator + err.Error())
 		return absentOperator, nil
 	}
 	for _, name := range program.Unavailable() {
 		if o.Report == nil {
-			return nil, fmt.Errorf("%q: attribute %s is not supported", p.arg, name)
+			return nil, fmt.Errorf("%q: attribute %s %s", p.arg, name, configwarning.IsUnsupported)
 		}
 		o.Report(fmt.Sprintf("%%%s%%: attribute %s is not supported and is always unset", p.command, name))
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
@@ -35,7 +36,7 @@ func compileMetadata(p formatToken, o Options) (operator, error) {
 	}
 	if source == telemetry.MetadataListener || source == telemetry.MetadataListenerFilterChain {
 		if o.Report == nil {
-			return nil, fmt.Errorf("metadata of type %s is not supported", name)
+			return nil, fmt.Errorf("metadata of type %s %s", name, configwarning.IsUnsupported)
 		}
 		o.Report("%METADATA(" + p.arg + ")%: metadata of type " + name +
 			" is not supported, so the operator prints nothing")

@@ -6,6 +6,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
@@ -83,7 +84,7 @@ func readDataSource(d *corev3.DataSource, o Options) (string, error) {
 		}
 		return "", fmt.Errorf("environment variable %q is not set", d.GetEnvironmentVariable())
 	case *corev3.DataSource_Filename:
-		return "", errors.New("filename is not supported; use inline_string")
+		return "", errors.New("filename " + configwarning.IsUnsupported + "; use inline_string")
 	}
 	return "", errors.New("no source is set")
 }

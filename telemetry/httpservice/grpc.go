@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 )
 
 // GRPC is a gRPC client connection to a collector. It connects on first use.
@@ -72,7 +74,7 @@ func NewRemote(s *corev3.GrpcService, o Options) (*Remote, error) {
 	e := s.GetEnvoyGrpc()
 	switch {
 	case e == nil:
-		return nil, errors.New("google_grpc is not supported; use envoy_grpc")
+		return nil, errors.New("google_grpc " + configwarning.IsUnsupported + "; use envoy_grpc")
 	case o.Dial == nil:
 		return nil, errNoDialer
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
@@ -256,7 +257,7 @@ func TestSharedMistakeIsRepairedOnce(t *testing.T) {
 	for _, options := range []string{`tracing: {custom_tags: [{}]},`, `access_log: [{name: misspelled}],`} {
 		o := fakeOptions()
 		o.CompileAccessLogs = func([]*accesslogv3.AccessLog) ([]filter.AccessLogger, []string, error) {
-			return nil, []string{"format: " + strayPercentHint}, nil
+			return nil, []string{"format: " + configwarning.StrayPercent}, nil
 		}
 		allocations := func(options string) float64 {
 			var res Resources

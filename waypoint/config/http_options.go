@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
@@ -79,7 +80,8 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 	applyAutoSNI(out, o.GetUpstreamHttpProtocolOptions())
 	if c.GetUpstreamHttpProtocolOptions() != nil {
 		notes = append(notes,
-			"upstream_http_protocol_options: ignored, as in Envoy, because typed_extension_protocol_options is set")
+			"upstream_http_protocol_options: ignored, "+configwarning.AsInEnvoy+
+				", because typed_extension_protocol_options is set")
 	}
 	switch p := o.GetUpstreamProtocolOptions().(type) {
 	case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_:

@@ -3,10 +3,10 @@ package config
 import (
 	"cmp"
 	"fmt"
-	"slices"
-	"strings"
 
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 )
 
 // A Note is an informational message in the compiler's [Report]. It states
@@ -25,29 +25,10 @@ type Note struct {
 	TypeURL, Name string `json:"-"`
 }
 
-// strayPercentHint is part of package format's error for a malformed string.
-const strayPercentHint = "write %% for a percent sign"
-
-// mistakePhrases identify the warnings about values that Envoy rejects. Telemetry
-// and filters return warnings as text, in stable APIs. The sweep in e2e/fake
-// compares the result with Envoy's, but only for the values that it generates.
-var mistakePhrases = []string{
-	strayPercentHint,
-	": operator %",
-	"prints nothing: ",
-	"this access log is disabled",
-	"extension_filter.expression: ",
-	"unknown cipher suite",
-}
-
 // newNote returns the Note for a warning. A feature that only this proxy lacks is
 // not invalid.
 func newNote(text string) Note {
-	has := func(phrase string) bool { return strings.Contains(text, phrase) }
-	unsupported := has("is not supported") || has("are not supported")
-	isMistake := !unsupported && slices.ContainsFunc(mistakePhrases, has)
-	// Envoy also rejects a key set in which all keys are unsupported.
-	return Note{Text: text, Invalid: isMistake || has("local_jwks: all tokens will be rejected")}
+	return Note{Text: text, Invalid: configwarning.IsMistake(text)}
 }
 
 // textNotes returns a Note for each warning.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
@@ -121,7 +122,7 @@ func TestReportOmitsInvalidHeaderValue(t *testing.T) {
 	} {
 		_, report := oneChain(yamlChain{routes: `{match: {path: /a}, route: {cluster: c},
 			request_headers_to_add: [{header: {key: authorization, value: "` + value + `"}}]},`}).pushTo(t, New(fakeOptions()))
-		if text := fmt.Sprint(report); strings.Contains(text, "SECRET") || !strings.Contains(text, strayPercentHint) {
+		if text := fmt.Sprint(report); strings.Contains(text, "SECRET") || !strings.Contains(text, configwarning.StrayPercent) {
 			t.Errorf("%s: report = %s, want the mistake without the value", value, text)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 
@@ -163,7 +164,7 @@ func (c *xdsFieldCounter) checkSetting(
 	case *corev3.HeaderValueOption:
 		// The error can quote a part of the value, which is often a credential.
 		if _, err := format.Compile(x.GetHeader().GetValue(), format.Options{}); err != nil {
-			ec.addError("header.value", "invalid format operator; %s", strayPercentHint)
+			ec.addError("header.value", "invalid format operator; %s", configwarning.StrayPercent)
 		}
 	}
 	return errors.Join(ec.err(), checkUnsafeFields(c.countFields(newAnyDecoder(), parent.Interface())))

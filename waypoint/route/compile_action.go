@@ -14,6 +14,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 )
 
@@ -205,7 +206,8 @@ func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path stri
 	limit := a.GetMaxGrpcTimeout()
 	if stream := a.GetMaxStreamDuration(); stream != nil {
 		if a.GetTimeout().AsDuration() > 0 {
-			c.warnIgnoredField(path+".timeout", "has no effect on a route with max_stream_duration, as in Envoy")
+			c.warnIgnoredField(path+".timeout",
+				"has no effect on a route with max_stream_duration, "+configwarning.AsInEnvoy)
 		}
 		f.Timeout = 0
 		f.LimitsStream = true

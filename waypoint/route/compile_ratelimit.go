@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -74,7 +75,7 @@ func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]
 		}
 		if l.GetHitsAddend() != nil && path != "" {
 			c.warnIgnoredField(joinFieldPath(path, fieldPath)+".hits_addend",
-				"is ignored outside a filter's rate_limits, as in Envoy")
+				"is ignored outside a filter's rate_limits, "+configwarning.AsInEnvoy)
 		}
 		out = append(out, r)
 	}

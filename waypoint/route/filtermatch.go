@@ -3,6 +3,7 @@ package route
 import (
 	"errors"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -50,7 +51,7 @@ func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err 
 		{"filter_state", len(m.GetFilterState()) > 0},
 	} {
 		if f.set {
-			notes = append(notes, f.name+": is ignored in this position, as in Envoy")
+			notes = append(notes, f.name+": is ignored in this position, "+configwarning.AsInEnvoy)
 		}
 	}
 	if m.GetPathMatchPolicy() != nil {

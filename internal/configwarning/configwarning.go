@@ -1,0 +1,69 @@
+// Package configwarning holds the phrases that classify a warning about
+// configuration. They decide whether istiod gets a NACK, and whether preflight
+// blocks a switch.
+//
+// Telemetry and filters return their warnings as text, in stable APIs. A producer
+// therefore builds its warning from one of these constants, and a consumer looks
+// only for them. They can be reworded, because both are in the same program.
+package configwarning
+
+import (
+	"slices"
+	"strings"
+)
+
+// These phrases mark a value that Envoy rejects.
+const (
+	StrayPercent     = "write %% for a percent sign"
+	InvalidOperator  = "prints nothing: " // between an operator and its error
+	RejectedOperator = "operator %"       // starts the error for a whole format string
+	LogDisabled      = "this access log is disabled"
+	InvalidLogFilter = "filter.extension_filter.expression: " // precedes an error
+	UnknownCipher    = "ignoring unknown cipher suite"
+	InvalidKeys      = "local_jwks: all tokens will be rejected: " // precedes an error
+)
+
+// These phrases mark a feature that only this proxy lacks. They override those
+// above, so an error that can become part of such a warning must use them.
+const (
+	IsUnsupported  = "is not supported"
+	AreUnsupported = "are not supported"
+)
+
+// UnfetchedKeys starts the warning for keys that istiod could not fetch, and
+// precedes their issuer. Envoy rejects that issuer's tokens too.
+const UnfetchedKeys = "local_jwks: all tokens from issuer "
+
+// These phrases mark a setting that has no effect in Envoy either.
+const (
+	AsInEnvoy      = "as in Envoy"
+	FilterDisabled = ": disabled" // ends the warning
+)
+
+// IsMistake reports whether Envoy rejects the setting that a warning is about. The
+// sweep in e2e/fake compares the result with Envoy's, but only for the values that
+// it generates.
+func IsMistake(warning string) bool {
+	has := func(phrase string) bool { return strings.Contains(warning, phrase) }
+	if has(InvalidKeys) {
+		return true // Envoy also rejects a key set in which all keys are unsupported
+	}
+	if has(IsUnsupported) || has(AreUnsupported) {
+		return false
+	}
+	mistakes := []string{
+		StrayPercent,
+		InvalidOperator,
+		": " + RejectedOperator, // after the name of a field
+		LogDisabled,
+		InvalidLogFilter,
+		UnknownCipher,
+	}
+	return slices.ContainsFunc(mistakes, has)
+}
+
+// IsSameAsEnvoy reports whether a warning is about a setting that has no effect in
+// Envoy either.
+func IsSameAsEnvoy(warning string) bool {
+	return strings.Contains(warning, AsInEnvoy) || strings.HasSuffix(warning, FilterDisabled)
+}
