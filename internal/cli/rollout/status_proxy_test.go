@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,6 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 func TestChecksOfReplica(t *testing.T) {
@@ -87,6 +90,31 @@ func TestStatusTellsIdleFromFailingServices(t *testing.T) {
 		got := fmt.Sprint(len(r.Checks), len(r.FailingServices), len(r.IdleServices))
 		if want := fmt.Sprint(c.checks, c.failing, c.idle); got != want {
 			t.Errorf("%s: got %s checks, failing and idle Services, want %s:\n%s", c.name, got, want, formatReport(r))
+		}
+	}
+}
+
+func TestRejectingReplicaFailsUnlessAnotherWorks(t *testing.T) {
+	replica := func(rejects, rootReplaced bool) *proxyStatus {
+		top := &admin.TopResponse{RootReplaced: rootReplaced}
+		top.ControlPlane.Connected = true
+		if rejects {
+			top.Problems = []problems.Problem{{Kind: problems.CertificateRejected, AllClients: true}}
+		}
+		return &proxyStatus{ready: true, topSnapshot: top, requestCount: 1, certExpiry: time.Now().Add(time.Hour)}
+	}
+	for name, c := range map[string]struct {
+		replicas []*proxyStatus
+		want     bool
+	}{
+		"both reject":   {[]*proxyStatus{replica(true, false), replica(true, false)}, true},
+		"one works":     {[]*proxyStatus{replica(true, false), replica(false, false)}, false},
+		"replaced root": {[]*proxyStatus{replica(true, true), replica(false, true)}, true},
+	} {
+		var r StatusReport
+		r.checkProxies(c.replicas)
+		if got := slices.ContainsFunc(r.Checks, func(c StatusCheck) bool { return c.Result == Failed }); got != c.want {
+			t.Errorf("%s: failed = %t, want %t; checks: %+v", name, got, c.want, r.Checks)
 		}
 	}
 }

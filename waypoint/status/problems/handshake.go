@@ -2,6 +2,7 @@ package problems
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"net"
 	"strconv"
@@ -31,8 +32,9 @@ const (
 // as happens when some peers still use the old root after the mesh's CA has
 // changed. Other failures, such as those caused by port scanners, are ignored.
 //
-// The failures are never an outage while another client is connected. A ztunnel
-// keeps its connection for minutes after its last request.
+// They are an outage in two cases: the root has been replaced and no handshake has
+// succeeded since the last failure, or they are repeated while no client is
+// connected. A ztunnel keeps its connection for minutes after its last request.
 type HandshakeMonitor struct {
 	ProblemNotifier Notifier
 	// RootReplaced is [identity.SecretStore.RootReplaced]. It may be nil.
@@ -46,6 +48,7 @@ type handshakeState struct {
 	clientCertRejections handshakeFailures // the waypoint rejected a client
 	proxyCertRejections  handshakeFailures // a client rejected the waypoint
 	openConns            int               // whose handshakes have succeeded
+	lastOpenedAt         time.Time
 	lastClosedAt         time.Time
 }
 
@@ -66,6 +69,7 @@ func (h *HandshakeMonitor) RecordOpen() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.state.openConns++
+	h.state.lastOpenedAt = time.Now()
 }
 
 // RecordClose records the end of a connection.
@@ -137,9 +141,10 @@ func (h *HandshakeMonitor) problemsOf(s *handshakeState, f *handshakeFailures, r
 		TrafficImpact: ServesNone,
 		Since:         f.firstAt,
 	}
-	count := " (" + strconv.Itoa(f.count) + " connections have failed so far)."
+	count := " (failed connections so far: " + strconv.Itoa(f.count) + ")."
+	isLatest := !s.lastOpenedAt.After(f.lastAt)
 	// This outage does not end by itself, so it has no expiry.
-	if !s.hadClientSince(f.lastAt) && h.RootReplaced != nil && h.RootReplaced() {
+	if isLatest && f.isAboutRoot() && h.RootReplaced != nil && h.RootReplaced() {
 		p.Reason += ", because the mesh has a new root certificate"
 		p.AllClients = true
 		p.Hint = "This happens after Istio is reinstalled. " +
@@ -149,28 +154,38 @@ func (h *HandshakeMonitor) problemsOf(s *handshakeState, f *handshakeFailures, r
 	if !f.isRecent() {
 		return nil
 	}
+	p.AffectedScope = "client " + f.lastClient
 	p.Expires = f.lastAt.Add(handshakeFailureTTL)
 	p.Hint = f.advice() + count
+	// The log has a line for each reason, and an expiry needs its own.
+	if identity.IsExpired(f.lastErr) || f.isExpiredAlert() {
+		p.Reason += " (a certificate has expired)"
+	}
 	windowStart := time.Now().Add(-outageWindow)
-	p.AllClients = f.count >= minOutageFailures && f.lastAt.After(windowStart) && !s.hadClientSince(windowStart)
+	hadClient := s.openConns > 0 || s.lastClosedAt.After(windowStart)
+	p.AllClients = f.count >= minOutageFailures && f.lastAt.After(windowStart) && !hadClient
 	if p.AllClients {
 		p.Reason += "; no client has been connected in the last minute"
-	} else {
-		p.AffectedScope = "client " + f.lastClient
 	}
 	return []Problem{p}
 }
 
-// hadClientSince reports whether a client was connected at any time after t.
-func (s *handshakeState) hadClientSince(t time.Time) bool {
-	return s.openConns > 0 || s.lastClosedAt.After(t)
-}
-
 func (f *handshakeFailures) isRecent() bool { return time.Since(f.lastAt) <= handshakeFailureTTL }
 
-// expiredAlert is the end of the error for a client's certificate_expired alert.
-// crypto/tls exports no value for it.
-const expiredAlert = "remote error: tls: expired certificate"
+// isExpiredAlert reports whether the last failure is a client's certificate_expired
+// alert, for which crypto/tls exports no value.
+func (f *handshakeFailures) isExpiredAlert() bool {
+	return strings.HasSuffix(f.lastErr.Error(), "remote error: tls: expired certificate")
+}
+
+// isAboutRoot reports whether different roots can explain the last failure.
+func (f *handshakeFailures) isAboutRoot() bool {
+	if isCertificateAlert(f.lastErr) {
+		return !f.isExpiredAlert()
+	}
+	_, isUnknown := errors.AsType[x509.UnknownAuthorityError](f.lastErr)
+	return isUnknown
+}
 
 // advice returns what to do about the last failure, as a sentence without its period.
 func (f *handshakeFailures) advice() string {
@@ -178,7 +193,7 @@ func (f *handshakeFailures) advice() string {
 	case identity.IsExpired(f.lastErr):
 		return "The certificate of the client's ztunnel has expired, as happens after a machine sleeps. " +
 			"Restart the ztunnel on the client's node"
-	case strings.HasSuffix(f.lastErr.Error(), expiredAlert):
+	case f.isExpiredAlert():
 		return "The client finds that this pod's certificate has expired. " +
 			"If it is not renewed within a minute, check the clocks and restart this pod"
 	}

@@ -51,7 +51,11 @@ func TestRejectionsAreAnOutageOnlyWithoutWorkingClients(t *testing.T) {
 		"fail fail fail open close":             warning,
 		"fail fail fail 2m":                     warning,
 		"fail fail fail 6m":                     none,
-		"open replace fail fail fail":           warning,
+		"replace fail fail fail open":           warning,
+		"replace expired":                       warning,
+		"replace expired 6m":                    none,
+		"open replace fail":                     outage, // an old connection does not show that a new one would work
+		"expired expired expired":               outage,
 		"replace fail open close 6m":            none,
 		"fail fail fail":                        outage,
 		"open close 2m fail fail fail":          outage,
@@ -74,6 +78,8 @@ func TestRejectionsAreAnOutageOnlyWithoutWorkingClients(t *testing.T) {
 					h.RecordClose()
 				case "fail":
 					h.RecordFailure(&net.TCPAddr{}, errors.New("remote error: tls: error decrypting message"))
+				case "expired":
+					h.RecordFailure(&net.TCPAddr{}, errors.New("remote error: tls: expired certificate"))
 				case "replace", "renew":
 					replaced = event == "replace"
 				default:

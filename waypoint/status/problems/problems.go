@@ -81,8 +81,8 @@ type Problem struct {
 	// is empty if the whole waypoint is affected.
 	AffectedScope string        `json:"affects,omitempty"`
 	TrafficImpact TrafficImpact `json:"serves"`
-	// AllClients is set for [CertificateRejected] if no client can connect. Without
-	// it, the fault may be that of one client.
+	// AllClients is set for [CertificateRejected] if no client can connect to this
+	// pod. Without it, the fault may be that of one client.
 	AllClients bool `json:"all_clients,omitempty"`
 	// Since is the time at which the problem began. If a source leaves it zero,
 	// the [Tracker] fills it in.
