@@ -32,6 +32,8 @@ func (facts *Facts) diagnoseConnectFailure(f *failures.Failure) {
 		}
 	}
 	throughTunnel, withTLS := facts.endpointUsesTunnelAndTLS()
+	// TLS to the endpoint itself is part of the last hop.
+	withZtunnel := throughTunnel && (!withTLS || facts.isBeforeLastHop(connectErr.Hop))
 	statusErr, hasStatus := errors.AsType[*hbone.StatusError](facts.Err)
 	switch {
 	case hasStatus: // a response from the endpoint's ztunnel
@@ -43,7 +45,7 @@ func (facts *Facts) diagnoseConnectFailure(f *failures.Failure) {
 		}
 	case errors.Is(facts.Err, syscall.ECONNREFUSED) && !throughTunnel:
 		facts.diagnoseClosedPort(f)
-	case throughTunnel && !withTLS && identity.IsExpired(facts.Err):
+	case withZtunnel && identity.IsExpired(facts.Err):
 		f.ZtunnelCertificateExpired = true
 	case connectErr.Step == "TLS" && withTLS:
 		f.Cause = classifyTLSError(facts.Err)
@@ -51,6 +53,12 @@ func (facts *Facts) diagnoseConnectFailure(f *failures.Failure) {
 			f.Said = failures.Clean(verifyErr.Err.Error())
 		}
 	}
+}
+
+// isBeforeLastHop reports whether a position, which starts at 1, is that of one of
+// the endpoint's hops other than the last.
+func (facts *Facts) isBeforeLastHop(position int) bool {
+	return position >= 1 && position < len(facts.Host.Endpoint().Hops)
 }
 
 // failedHop returns the step of a nested tunnel at the given position in the

@@ -128,3 +128,20 @@ func TestExpiredCertificateOfZtunnelIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestExpiredCertificateOfApplicationIsNotBlamedOnZtunnel(t *testing.T) {
+	withTLS := compiled.Hop{TLS: &compiled.ClientTLS{}}
+	pod := &compiled.Endpoint{
+		Address: netip.MustParseAddrPort("192.0.2.3:443"),
+		Weight:  1,
+		Hops:    []compiled.Hop{{Dial: "192.0.2.3:15008"}, withTLS, {Connect: &compiled.ConnectRequest{}}, withTLS},
+	}
+	expired := &identity.VerifyError{Err: x509.CertificateInvalidError{Cert: &x509.Certificate{}, Reason: x509.Expired}}
+	for hop, want := range map[int]bool{2: true, 4: false} {
+		failure := failureAt(t, pod, nil)
+		failure.Err = &cluster.ConnectError{Step: "TLS", Err: expired, Hop: hop}
+		if got := failure.DiagnoseFailure().ZtunnelCertificateExpired; got != want {
+			t.Errorf("hop %d: ZtunnelCertificateExpired = %t, want %t", hop, got, want)
+		}
+	}
+}

@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/monotime"
 )
 
 // A ConnLimiter keeps some of the process's file descriptors free by rejecting
@@ -26,7 +28,7 @@ type ConnLimiter struct {
 	// fdLimit is the process's file descriptor limit, and maxConnFD is the part
 	// of it that connections may use. Both are 0 if the limit is unknown.
 	fdLimit, maxConnFD uint64
-	lastLoggedAt       atomic.Int64 // in Unix seconds
+	lastLoggedAt       atomic.Int64 // from [monotime.Nanos]
 	log                *slog.Logger
 }
 
@@ -61,8 +63,8 @@ func (cl *ConnLimiter) rejectSocketOnReservedFD(c syscall.RawConn) error {
 		return nil //nolint:nilerr // a closed socket uses no descriptor
 	}
 	cl.RejectedConns.Add(1)
-	if now := time.Now().Unix(); now-cl.lastLoggedAt.Load() >= 60 {
-		cl.lastLoggedAt.Store(now)
+	if monotime.Since(cl.lastLoggedAt.Load()) >= time.Minute {
+		cl.lastLoggedAt.Store(monotime.Nanos())
 		cl.log.Error("out of file descriptors; rejecting new connections", "limit", cl.fdLimit, "kept",
 			cl.fdLimit-cl.maxConnFD,
 			"raise", "the container runtime's open file limit (LimitNOFILE, ulimit -n)")
