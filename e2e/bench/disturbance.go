@@ -22,7 +22,8 @@ import (
 const updateTimeout = time.Minute
 
 // A disturbance is the updates and scrapes during one measurement. The updates
-// are built and serialized in advance, because that would delay the load generator.
+// are built and serialized in advance, because doing so during the measurement
+// would delay the load generator.
 type disturbance struct {
 	mesh   *meshRun
 	events []disturbanceEvent

@@ -42,13 +42,6 @@ func newBatch(resources []*discoveryv3.Resource, removed map[string][]string) ba
 	return b
 }
 
-func (s *Server) listLocked(typeURL string) *resourceList {
-	if s.byType[typeURL] == nil {
-		s.byType[typeURL] = &resourceList{indexByName: map[string]int{}}
-	}
-	return s.byType[typeURL]
-}
-
 // encode serializes the responses, unless that has been done.
 func (b *batch) encode() {
 	if b.encoded != nil {

@@ -148,3 +148,9 @@ func (s *Server) ReplaceResources(all []*discoveryv3.Resource) error {
 	_, err := s.PushUpdate(newUpdate(changed, removed))
 	return err
 }
+func (s *Server) listLocked(typeURL string) *resourceList {
+	if s.byType[typeURL] == nil {
+		s.byType[typeURL] = &resourceList{indexByName: map[string]int{}}
+	}
+	return s.byType[typeURL]
+}
