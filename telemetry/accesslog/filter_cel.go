@@ -29,8 +29,8 @@ func compileExtensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (re
 		return matchAll, nil
 	}
 	for _, name := range program.Unavailable() {
-		o.reportUnsupported("filter.extension_filter.expression: attribute %s %s and is always unset",
-			name, configwarning.IsUnsupported)
+		o.reportUnsupported("%sattribute %s %s and is always unset",
+			configwarning.InvalidLogFilter, name, configwarning.IsUnsupported)
 	}
 	return program.Bool, nil
 }

@@ -33,7 +33,7 @@ func compileCEL(p formatToken, o Options, typed bool) (operator, error) {
 		if o.Report == nil {
 			return nil, fmt.Errorf("%q: attribute %s %s", p.arg, name, configwarning.IsUnsupported)
 		}
-		o.Report(fmt.Sprintf("%%%s%%: attribute %s is not supported and is always unset", p.command, name))
+		o.Report(fmt.Sprintf("%%%s%%: attribute %s %s and is always unset", p.command, name, configwarning.IsUnsupported))
 	}
 	if strings.Contains(p.arg, telemetry.AuthzNamespace) {
 		o.want(telemetry.WantReasons)
