@@ -139,7 +139,8 @@ func (e *edit) lastingPolicies() (all []*istio.Policy) {
 	for i := range set.Policies {
 		p := &set.Policies[i].Policy
 		isLasting := e.before.Manifests.Policy(p.Namespace, p.Name) != nil || !e.FoundChanges
-		if isLasting && !manifest.IsDryRun(p) && (onTarget == nil || onTarget[i]) {
+		isRelevant := onTarget == nil || onTarget[i]
+		if isLasting && isRelevant && !manifest.IsDryRun(p) {
 			all = append(all, p)
 		}
 	}

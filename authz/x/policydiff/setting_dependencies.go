@@ -159,7 +159,8 @@ func (e *edit) leavesOrEntersDiscovery(p *istio.Policy) bool {
 	was, knowsBefore := isDiscovered(e.before.Manifests, p.Namespace)
 	is, knowsAfter := isDiscovered(e.after.Manifests, p.Namespace)
 	wasRead := e.before.Manifests.MeshConfig != nil && e.after.Manifests.MeshConfig != nil
-	return was != is || !knowsBefore || !knowsAfter || !wasRead
+	isKnown := knowsBefore && knowsAfter && wasRead
+	return !isKnown || was != is
 }
 
 // relabeledNamespaces describes the Namespaces with policies that start or stop matching
@@ -173,7 +174,8 @@ func (e *edit) relabeledNamespaces() (found []string) {
 		was, knowsBefore := isDiscovered(before, p.Namespace)
 		is, knowsAfter := isDiscovered(after, p.Namespace)
 		isRelabeled := !maps.Equal(before.NamespaceLabels(p.Namespace), after.NamespaceLabels(p.Namespace))
-		if isRelabeled && knowsBefore && knowsAfter && was != is {
+		isKnown := knowsBefore && knowsAfter
+		if isRelabeled && isKnown && was != is {
 			found = append(found, fmt.Sprintf("the new labels of Namespace %s change whether it matches discoverySelectors, "+
 				"and so whether istiod reads its policies", p.Namespace))
 		}

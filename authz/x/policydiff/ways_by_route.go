@@ -156,7 +156,8 @@ func (e *edit) directWays(w *routedWay, group []routedWay) (all []way) {
 	before, after := e.before.Manifests, e.after.Manifests
 	entry, backend := e.oldName(w.entry), e.oldName(w.backend)
 	passesWaypoint := w.atGateway && after.IngressUsesWaypoint(w.backend)
-	if w.isMirror && backend != entry && !passesWaypoint && before.Defines(backend) {
+	mirrorsElsewhere := w.isMirror && backend != entry
+	if mirrorsElsewhere && !passesWaypoint && before.Defines(backend) {
 		all = append(all, way{entry: backend, port: portLeadingTo(before, backend, w.targetPort), host: "*"})
 	}
 	direct := way{entry: entry, port: w.port, host: "*"}
@@ -169,7 +170,8 @@ func (e *edit) directWays(w *routedWay, group []routedWay) (all []way) {
 		isSameEntry := o.entry == entry && o.port == w.port && o.targetPort == w.targetPort
 		return isSameEntry && o.rule.PathRewrite() == rewrite && o.rewrittenHost() == w.rewrittenHost()
 	})
-	if len(group) > 0 && !isEstablished && (rewrites || direct.port != w.port) {
+	changesRequest := rewrites || direct.port != w.port
+	if len(group) > 0 && !isEstablished && changesRequest {
 		all = append(all, direct)
 	}
 	return all

@@ -67,7 +67,8 @@ func (e *edit) podsOf(s, old *istio.Service, unseen []*istio.Workload) (all []po
 	isWidened := old != nil && !mesh.Selects(old.Selector, s.Selector)
 	for _, pods := range unseen {
 		isOwn := old != nil && old.Name == pods.Name
-		if isOwn || mesh.Selects(s.Selector, pods.Labels) || (isWidened && !contradicts(s.Selector, pods.Labels)) {
+		mayMatch := isWidened && !contradicts(s.Selector, pods.Labels)
+		if isOwn || mesh.Selects(s.Selector, pods.Labels) || mayMatch {
 			all = append(all, podVersions{pods, pods})
 		}
 	}

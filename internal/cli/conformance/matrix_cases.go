@@ -194,3 +194,26 @@ func (c *matrixCase) port(r *matrixRequest) uint16 { return cmp.Or(r.Port, c.Bas
 func (r *matrixRequest) account() string {
 	return GeneratedResourceNamePrefix + cmp.Or(r.From, "client")
 }
+
+// testsMethods reports whether a rule of p depends on a request's method.
+func (p matrixPolicy) testsMethods() bool {
+	return slices.ContainsFunc(p.Rules, func(rule object) bool { return hasKey(rule, "methods", "notMethods") })
+}
+
+// hasKey reports whether v, or any object within it, has one of the keys.
+func hasKey(v any, keys ...string) bool {
+	inside := func(v any) bool { return hasKey(v, keys...) }
+	switch v := v.(type) {
+	case object:
+		for key, value := range v {
+			if slices.Contains(keys, key) || inside(value) {
+				return true
+			}
+		}
+	case []object:
+		return slices.ContainsFunc(v, func(o object) bool { return inside(o) })
+	case []any:
+		return slices.ContainsFunc(v, inside)
+	}
+	return false
+}

@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -95,7 +94,7 @@ func (p *TestRequestPlan) addMatrixService(rp *serviceRequestPlanner, target *ma
 	otherIssuers := slices.ContainsFunc(rp.authentications, func(a *manifest.RequestAuthentication) bool {
 		return isForeign(a.Name)
 	})
-	anyMethod := !strings.Contains(strings.ToLower(fmt.Sprint(c.Policies)), "methods:")
+	anyMethod := !slices.ContainsFunc(c.Policies, matrixPolicy.testsMethods)
 
 	add := func(m matrixRequest, allowed bool, via transport) {
 		r, ok := via.apply(p.matrix.request(rp, c, m), anyMethod)

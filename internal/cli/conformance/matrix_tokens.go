@@ -32,14 +32,15 @@ func newMatrixKeys() *matrixKeys {
 		key := must(ecdsa.ParseRawPrivateKey(elliptic.P256(), sha3.SumSHAKE128([]byte(id), 32)))
 		return jose.JSONWebKey{Key: key, KeyID: id, Algorithm: "ES256"}
 	}
+	const exponent = 65537 // the usual one
 	// The primes are 2^1024 - 105 and 3 * 2^1022 + 1037.
 	one := big.NewInt(1)
 	p := new(big.Int).Sub(new(big.Int).Lsh(one, 1024), big.NewInt(105))
 	q := new(big.Int).Add(new(big.Int).Lsh(big.NewInt(3), 1022), big.NewInt(1037))
 	totient := new(big.Int).Mul(new(big.Int).Sub(p, one), new(big.Int).Sub(q, one))
 	key := &rsa.PrivateKey{
-		PublicKey: rsa.PublicKey{N: new(big.Int).Mul(p, q), E: 65537},
-		D:         new(big.Int).ModInverse(big.NewInt(65537), totient),
+		PublicKey: rsa.PublicKey{N: new(big.Int).Mul(p, q), E: exponent},
+		D:         new(big.Int).ModInverse(big.NewInt(exponent), totient),
 		Primes:    []*big.Int{p, q},
 	}
 	key.Precompute()
@@ -69,7 +70,8 @@ func (k *matrixKeys) completeRules(rules []object) (all []object) {
 // tokenClaims adds the defaults to claims. A null removes a claim, and exp and
 // nbf are in seconds from now.
 func tokenClaims(claims object) object {
-	all := object{"iss": matrixIssuer, "sub": "ann", "exp": 86400.0}
+	const lifetimeSeconds float64 = 24 * 60 * 60
+	all := object{"iss": matrixIssuer, "sub": "ann", "exp": lifetimeSeconds}
 	maps.Copy(all, claims)
 	maps.DeleteFunc(all, func(_ string, v any) bool { return v == nil })
 	return all

@@ -115,8 +115,9 @@ func (r *Report) hasConfirmedDenial() bool {
 // hasGaps reports whether a port, a policy, a request, a rule or a feature was not
 // checked.
 func (r *Report) hasGaps() bool {
-	return r.countPorts(RulesNotChecked) > 0 || r.countPolicies(PolicyNotChecked) > 0 ||
-		Count(r.Results, OutcomeAsExpected) < len(r.Results) || slices.ContainsFunc(r.Coverage, r.isUnchecked)
+	lacksProof := r.countPorts(RulesNotChecked) > 0 || r.countPolicies(PolicyNotChecked) > 0
+	lacksResponse := Count(r.Results, OutcomeAsExpected) < len(r.Results)
+	return lacksProof || lacksResponse || slices.ContainsFunc(r.Coverage, r.isUnchecked)
 }
 
 // isUnchecked reports whether row lacks a check.

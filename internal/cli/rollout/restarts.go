@@ -11,7 +11,8 @@ import (
 func RestartNotes(steps []KubectlStep) (notes []string) {
 	for i := range steps {
 		g := steps[i].target
-		if g == nil || g.Kind != "Gateway" || g.isManualGateway() || steps[i].patch == nil {
+		isManagedGateway := g != nil && g.Kind == "Gateway" && !g.isManualGateway()
+		if !isManagedGateway || steps[i].patch == nil {
 			continue
 		}
 		if edited := steps[i].editedTarget(); edited != nil && edited.podInputs() != g.podInputs() {

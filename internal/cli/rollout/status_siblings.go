@@ -78,7 +78,9 @@ func (c *policyChecker) findSiblingGaps(n *Snapshot) (gaps []siblingGap) {
 		for j := range n.Services {
 			open := &n.Services[j]
 			shared := slices.IndexFunc(pods, open.selectsPod)
-			if i == j || shared < 0 || (!usesWaypoint[open.key()] && !usesWaypoint[guarded.key()]) {
+			areSiblings := i != j && shared >= 0
+			concernsWaypoint := usesWaypoint[open.key()] || usesWaypoint[guarded.key()]
+			if !areSiblings || !concernsWaypoint {
 				continue
 			}
 			gap := siblingGap{
