@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -69,8 +70,8 @@ func (c *fakeCluster) kubectl(t *testing.T) (_ kubectl.Command, log string) {
 		"certs":                `{"certificates":[{"cert_chain":[{"expiration_time":"2999-01-01T00:00:00Z"}]}]}`,
 		listenerCall:           `{}`,
 		"clusters?format=json": `{"cluster_statuses":[{"name":"inbound-vip|80|http|` + cartHost + `"}]}`,
-		"stats/prometheus?filter=istio_requests_total":                                "",
-		"stats/prometheus?filter=istio_%28requests%7Ctcp_connections_opened%29_total": `istio_requests_total{a="b"} 3`,
+		"stats/prometheus?filter=istio_requests_total":               "",
+		"stats/prometheus?filter=" + url.QueryEscape(trafficMetrics): `istio_requests_total{a="b"} 3`,
 	}
 	for call, output := range maps.Clone(outputs) {
 		outputs[call] = strings.NewReplacer(c.edits...).Replace(output)

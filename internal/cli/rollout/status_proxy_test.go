@@ -12,8 +12,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/waypoint/admin"
-	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 func TestChecksOfReplica(t *testing.T) {
@@ -95,24 +93,41 @@ func TestStatusTellsIdleFromFailingServices(t *testing.T) {
 }
 
 func TestRejectingReplicaFailsUnlessAnotherWorks(t *testing.T) {
-	replica := func(rejects, rootReplaced bool) *proxyStatus {
-		top := &admin.TopResponse{RootReplaced: rootReplaced}
-		top.ControlPlane.Connected = true
-		if rejects {
-			top.Problems = []problems.Problem{{Kind: problems.CertificateRejected, AllClients: true}}
-		}
-		return &proxyStatus{ready: true, topSnapshot: top, requestCount: 1, certExpiry: time.Now().Add(time.Hour)}
+	const (
+		rejects      = `,"problems":[{"kind":"clients_refused","all_clients":true}]`
+		rootReplaced = `,"root_replaced":true`
+		requests     = "istio_requests_total{} 3\n"
+		connected    = "waypoint_hbone_connections_active 1\n"
+		idle         = "waypoint_hbone_connections_active 0\n"
+	)
+	replica := func(top, metrics string) *proxyStatus {
+		p := &proxyStatus{ready: true}
+		p.err = p.readAdminEndpoints(func(path string) ([]byte, error) {
+			switch {
+			case path == "server_info":
+				return []byte(`{"version":"0/0.1.0/Clean/RELEASE/go1.27"}`), nil
+			case path == "certs":
+				return []byte(`{"certificates":[{"cert_chain":[{"expiration_time":"2999-01-01T00:00:00Z"}]}]}`), nil
+			case strings.HasPrefix(path, "stats/"):
+				return []byte(metrics), nil
+			}
+			return []byte(`{"control":{"connected":true}` + top + `}`), nil
+		})
+		return p
 	}
 	for name, c := range map[string]struct {
-		replicas []*proxyStatus
-		want     bool
+		first, second *proxyStatus
+		want          bool
 	}{
-		"both reject":   {[]*proxyStatus{replica(true, false), replica(true, false)}, true},
-		"one works":     {[]*proxyStatus{replica(true, false), replica(false, false)}, false},
-		"replaced root": {[]*proxyStatus{replica(true, true), replica(false, true)}, true},
+		"both reject":                   {replica(rejects, requests+idle), replica(rejects, requests+connected), true},
+		"the other works":               {replica(rejects, requests+idle), replica("", requests+connected), false},
+		"the other has become idle":     {replica(rejects, requests+idle), replica("", requests+idle), true},
+		"the other has had no requests": {replica(rejects, requests+idle), replica("", connected), true},
+		"both are idle":                 {replica("", requests+idle), replica("", requests+idle), false},
+		"replaced root":                 {replica(rejects+rootReplaced, idle), replica(rootReplaced, requests+connected), true},
 	} {
 		var r StatusReport
-		r.checkProxies(c.replicas)
+		r.checkProxies([]*proxyStatus{c.first, c.second})
 		if got := slices.ContainsFunc(r.Checks, func(c StatusCheck) bool { return c.Result == Failed }); got != c.want {
 			t.Errorf("%s: failed = %t, want %t; checks: %+v", name, got, c.want, r.Checks)
 		}
