@@ -84,7 +84,7 @@ func (r *policyReader) get(ctx context.Context, args ...string) error {
 }
 
 func (r *policyReader) readResource(ctx context.Context, resource configResource) error {
-	if r.get(ctx, resource.name, "--all-namespaces") == nil {
+	if err := r.get(ctx, resource.name, "--all-namespaces"); err == nil {
 		r.coverage.Complete = append(r.coverage.Complete, manifest.Extent{Kind: resource.kind})
 		return nil
 	}
@@ -124,7 +124,7 @@ func (r *policyReader) readResource(ctx context.Context, resource configResource
 }
 
 func (r *policyReader) readNamespaces(ctx context.Context) error {
-	if r.get(ctx, "namespaces") == nil {
+	if err := r.get(ctx, "namespaces"); err == nil {
 		return nil
 	}
 	for _, namespace := range r.namespaces {
@@ -163,16 +163,19 @@ func (r *policyReader) readPods(ctx context.Context, namespace string) (all [][]
 	r.coverage.Complete = append(r.coverage.Complete, extent)
 	for _, text := range list.Items {
 		var pod replicas.Pod
+		if err := json.Unmarshal(text, &pod); err != nil {
+			continue
+		}
 		var fields struct {
 			APIVersion string `json:"apiVersion"`
 			Kind       string `json:"kind"`
 			Metadata   object `json:"metadata"`
 			Spec       object `json:"spec"`
 		}
-		if json.Unmarshal(text, &pod) != nil || json.Unmarshal(text, &fields) != nil || fields.Kind != "Pod" {
+		if err := json.Unmarshal(text, &fields); err != nil {
 			continue
 		}
-		if pod.Finished() || pod.Terminating() {
+		if fields.Kind != "Pod" || pod.Finished() || pod.Terminating() {
 			continue
 		}
 		// The labels only ask for enrollment. A pod that istio-cni has missed is open.

@@ -97,13 +97,15 @@ func (k *matrixKeys) sign(claims object, signature string) string {
 		key = k.other
 		options.WithHeader("jwk", key.Public())
 	case "HS256": // the public key serves as the secret
-		key.Key = pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: must(x509.MarshalPKIXPublicKey(key.Public().Key))})
+		der := must(x509.MarshalPKIXPublicKey(key.Public().Key))
+		key.Key = pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})
 		key.Algorithm = signature
 	}
 	algorithm := jose.SignatureAlgorithm(key.Algorithm)
 	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key}, options))
 	signed := must(signer.Sign(must(json.Marshal(claims))))
-	switch raw := signed.Signatures[0].Signature; signature {
+	raw := signed.Signatures[0].Signature
+	switch signature {
 	case "wrong", "wrong ES256":
 		raw[len(raw)-1] ^= 1
 	case "zero ES256":

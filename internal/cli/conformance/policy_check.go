@@ -81,7 +81,8 @@ func CheckPolicies(set *manifest.Set, o RuleOptions, rules []RuleResult) []Polic
 	c := newPolicyChecker(set, &o, rules)
 	all := []PolicyResult{} // JSON must not have null
 	for _, p := range policiesOf(set) {
-		if !c.narrowToScope(&p) {
+		isInScope := c.narrowToScope(&p)
+		if !isInScope {
 			continue
 		}
 		r := c.check(&p)
