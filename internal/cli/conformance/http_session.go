@@ -160,10 +160,10 @@ const deniedBody = "RBAC: access denied"
 
 // statusByGRPCCode undoes the proxy's translation of its own responses to gRPC.
 var statusByGRPCCode = map[string]int{
-	"0":  http.StatusOK,
-	"7":  http.StatusForbidden,
-	"14": http.StatusServiceUnavailable,
-	"16": http.StatusUnauthorized,
+	"0":  http.StatusOK,                 // OK
+	"7":  http.StatusForbidden,          // PERMISSION_DENIED
+	"14": http.StatusServiceUnavailable, // UNAVAILABLE
+	"16": http.StatusUnauthorized,       // UNAUTHENTICATED
 }
 
 // recordResponse records the decision that resp shows, if it shows one.

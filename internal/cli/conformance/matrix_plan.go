@@ -79,7 +79,7 @@ func (p *TestRequestPlan) addMatrixService(rp *serviceRequestPlanner, target *ma
 	}
 	reference := must(p.matrix.reference.ResolveTarget(manifest.TargetOptions{
 		TargetName: "Service/" + referenceNamespace + "/" + rp.service.Name,
-		TCP:        c.Base.Port > detectedPort,
+		TCP:        isTCPPort(c.Base.Port),
 	}))
 	policies := p.matrix.reference.PoliciesFor(&reference.Target)
 	chain := must(must(istio.Compile(policies, reference.Target)).Chain())
@@ -133,11 +133,12 @@ func (p *TestRequestPlan) addMatrixService(rp *serviceRequestPlanner, target *ma
 	// a decision to the next request on the connection.
 	for i := range max(len(c.Allow), len(c.Deny)) {
 		for side, list := range [][]matrixRequest{c.Allow, c.Deny} {
+			allowed := side == 0
 			for _, via := range transports() {
 				// Only the first HTTP request is tried over every transport.
 				usesTransport := i == 0 || via.Reused || reference.TCP
 				if i < len(list) && usesTransport {
-					add(list[i], side == 0, via)
+					add(list[i], allowed, via)
 				}
 			}
 		}
@@ -167,7 +168,7 @@ func (x *matrix) request(rp *serviceRequestPlanner, c *matrixCase, m matrixReque
 	}
 	r := Request{Feature: c.Feature, wireFormat: m.wireFormat, mayReject: m.Odd}
 	r.Query = query.Query{
-		IsTCPConnection: c.port(&m) > detectedPort,
+		IsTCPConnection: isTCPPort(c.port(&m)),
 		ClientIdentity:  rp.principal(namespace, m.account()),
 		Method:          cmp.Or(m.Method, "GET"),
 		Host:            cmp.Or(m.Host, c.Base.Host, "conformance.example"),

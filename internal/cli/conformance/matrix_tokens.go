@@ -29,7 +29,8 @@ type matrixKeys struct {
 
 func newMatrixKeys() *matrixKeys {
 	curveKey := func(id string) jose.JSONWebKey {
-		key := must(ecdsa.ParseRawPrivateKey(elliptic.P256(), sha3.SumSHAKE128([]byte(id), 32)))
+		const keyBytes = 256 / 8
+		key := must(ecdsa.ParseRawPrivateKey(elliptic.P256(), sha3.SumSHAKE128([]byte(id), keyBytes)))
 		return jose.JSONWebKey{Key: key, KeyID: id, Algorithm: "ES256"}
 	}
 	const exponent = 65537 // the usual one

@@ -28,8 +28,13 @@ type transport struct {
 
 func transports() []transport {
 	return []transport{
-		{protocolHTTP1, false}, {protocolHTTP1, true}, {protocolHTTP2, false}, {protocolHTTP2, true},
-		{protocolGRPC, false}, {protocolUpgrade, false}, {protocolTCP, false},
+		{Protocol: protocolHTTP1},
+		{Protocol: protocolHTTP1, Reused: true},
+		{Protocol: protocolHTTP2},
+		{Protocol: protocolHTTP2, Reused: true},
+		{Protocol: protocolGRPC},
+		{Protocol: protocolUpgrade},
+		{Protocol: protocolTCP},
 	}
 }
 
@@ -65,7 +70,9 @@ func (t transport) apply(r Request, anyMethod bool) (Request, bool) {
 		ok = !r.Absolute && !hasWhitespace(q)
 	case protocolGRPC:
 		mayBePost := anyMethod || q.Method == http.MethodPost
-		hasContentType := slices.ContainsFunc(q.Headers, func(h query.Header) bool { return strings.EqualFold(h.Name, "content-type") })
+		hasContentType := slices.ContainsFunc(q.Headers, func(h query.Header) bool {
+			return strings.EqualFold(h.Name, "content-type")
+		})
 		ok = mayBePost && !hasContentType
 		q.Method = http.MethodPost
 		add("content-type", "application/grpc")
@@ -74,7 +81,8 @@ func (t transport) apply(r Request, anyMethod bool) (Request, bool) {
 		add("connection", "upgrade")
 		add("upgrade", "websocket")
 	}
-	return r, ok && q.IsTCPConnection == (t.Protocol == protocolTCP)
+	carriesTCP := t.Protocol == protocolTCP
+	return r, ok && q.IsTCPConnection == carriesTCP
 }
 
 // hasWhitespace reports whether the host or a header value of q has the marker for
@@ -149,7 +157,8 @@ func (rp *serviceRequestPlanner) otherForms(r Request) (all []candidateRequest) 
 	translates := !rp.manifests.IsSniffed(rp.service, r.Query.Port)
 	for _, via := range transports() {
 		if form, ok := via.apply(r, true); ok && via != r.transport {
-			add(form, via.Protocol == protocolHTTP1 || (via.Protocol == protocolHTTP2 && translates))
+			mayBeAllowed := via.Protocol == protocolHTTP1 || (via.Protocol == protocolHTTP2 && translates)
+			add(form, mayBeAllowed)
 		}
 	}
 	matchesDeny := !r.ExpectAllowed && r.MatchingAuthzPolicyName != ""

@@ -136,7 +136,9 @@ func (r *Report) ranMatrix() bool {
 	return slices.ContainsFunc(r.Results, func(q Result) bool { return q.Feature != "" })
 }
 
-// ExitCode returns the command's exit code.
+// ExitCode returns the command's exit code: 1 if the waypoint differs from its
+// policies, 2 if the check is incomplete, and otherwise 0. If strict is true, a
+// gap or a policy that is not enforced also gives 2.
 func (r *Report) ExitCode(strict bool) int {
 	isQualified := r.Verdict == verdictPartial || r.hasGaps() || r.countPolicies(PolicyNotEnforced) > 0
 	switch {
