@@ -258,7 +258,7 @@ func (s *Solver) shortest(in, out []string) (string, bool) {
 			if !seen[string(key)] {
 				s.steps -= stepsPerState + stepsPerStatePart*len(automata)
 				seen[string(key)] = true
-				queue = append(queue, &prefix{p, bytes.first(), slices.Clone(next)})
+				queue = append(queue, &prefix{parent: p, last: bytes.first(), states: slices.Clone(next)})
 			}
 			return
 		}

@@ -23,7 +23,7 @@ func (s *Solver) prefixes(t *test) []string {
 	if t.prefixes == nil {
 		start, isWhole := s.automaton(t.expr).program.Prefix()
 		if isWhole {
-			start += "\n"
+			start += "\n" // marks the end, because no value has a control character
 		}
 		t.prefixes = []string{start, ""}
 		m := accountPattern().FindStringSubmatch(t.expr)

@@ -109,12 +109,12 @@ func (s *Solver) Differences(a, b *Gate) (all []Difference) {
 	}
 	denied := s.Or(a.deny...)
 	for _, f := range without(b.deny, a.deny) {
-		all = append(all, Difference{[]Formula{f, -denied, a.passes}, lists[0]})
+		all = append(all, Difference{Goals: []Formula{f, -denied, a.passes}, AllowedBy: lists[0]})
 	}
 	for _, provider := range slices.Sorted(maps.Keys(b.ask)) {
 		asked := s.Or(a.ask[provider]...)
 		for _, f := range without(b.ask[provider], a.ask[provider]) {
-			all = append(all, Difference{[]Formula{f, -asked, a.passes, b.passes}, lists[0]})
+			all = append(all, Difference{Goals: []Formula{f, -asked, a.passes, b.passes}, AllowedBy: lists[0]})
 		}
 	}
 	for i, list := range b.allow {

@@ -24,7 +24,7 @@ func (s *Solver) Solve(goals ...Formula) (query.Query, bool) {
 		grant = stepsPerNodeAfterError * len(s.nodes)
 	}
 	s.steps = min(max(s.steps, 0), s.options.Steps) + grant
-	defer s.retract(-1)
+	defer s.retract(beforeAllLevels)
 	for _, goal := range goals {
 		if goal == False || s.isAssumed(-goal) {
 			return query.Query{}, false
@@ -230,6 +230,9 @@ func (s *Solver) backjump(conflict []Formula) bool {
 		blame(s.node(f).reason)
 	}
 }
+
+// beforeAllLevels makes [Solver.retract] undo the goals too, which have level 0.
+const beforeAllLevels = -1
 
 // retract undoes the assumptions above level, and the repairs that they caused.
 func (s *Solver) retract(level int) {
