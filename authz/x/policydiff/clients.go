@@ -88,7 +88,7 @@ func (ev *evaluator) formerOutcomes(q query.Query, own [2]AuthzOutcome, changes 
 			continue
 		}
 		q.ClientIdentity = istioname.Scheme + c.Before
-		if o := ev.authorizeRequest(&q); !o.equivalent(own[0]) && !o.equivalent(own[1]) {
+		if o := ev.authorizeRequest(&q); !o.equivalent(own[oldSide]) && !o.equivalent(own[newSide]) {
 			o.DecidedBy += ", for the client's old identity " + c.Before
 			all = append(all, o)
 		}

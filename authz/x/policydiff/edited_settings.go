@@ -138,11 +138,11 @@ func (e *editedSettings) usedBy(ev *evaluator, q *query.Query, gain int) (used [
 // nameSettings adds the edited settings that q uses to its change, unless the edits
 // of the policies explain that by themselves.
 func (r *recorder) nameSettings(pair [2]AuthzOutcome, q *query.Query) {
-	gain := pair[1].permissiveness() - pair[0].permissiveness()
+	gain := pair[newSide].permissiveness() - pair[oldSide].permissiveness()
 	removed := r.edited[oldSide].usedBy(r.was, q, -gain)
 	added := r.edited[newSide].usedBy(r.is, q, gain)
 	// r.onlyPolicies may lack the provider of a new CUSTOM policy.
-	by := pair[1].DecidingRule
+	by := pair[newSide].DecidingRule
 	isNewProvider := by.Provider != "" && r.was.Manifests.Policy(by.Namespace, by.Name) == nil
 	if len(removed)+len(added) == 0 || isNewProvider {
 		return
@@ -156,9 +156,9 @@ func (r *recorder) nameSettings(pair [2]AuthzOutcome, q *query.Query) {
 		}
 		r.onlyPolicies = r.was.cloneWithPoliciesReplaced(edits, r.is.enforcedPolicies)
 	}
-	if isBypass := pair[0].equivalent(pair[1]); !isBypass {
+	if isBypass := pair[oldSide].equivalent(pair[newSide]); !isBypass {
 		withoutSettings := r.onlyPolicies.authorizeRequest(q)
-		if withoutSettings.equivalent(pair[1]) {
+		if withoutSettings.equivalent(pair[newSide]) {
 			return
 		}
 	}

@@ -197,7 +197,7 @@ func (pr *prover) prove() error {
 		}
 		for _, one := range slices.Concat(pr.contrasts(f), bypasses) {
 			for side := range 2 {
-				for _, d := range pr.solver.Differences(one.cases[side].Gate, one.cases[1-side].Gate) {
+				for _, d := range pr.solver.Differences(one.cases[side].Gate, one.cases[otherSide(side)].Gate) {
 					if !pr.isPossible(d.Goals[0], d.Goals[1]) {
 						continue
 					}
@@ -290,7 +290,7 @@ func (c *comparison) certainties(f *flow, looser int) []solver.Formula {
 	for _, one := range f.cases[looser] {
 		denials = append(denials, s.And(one.When, -one.Gate.Passes()))
 	}
-	for _, one := range f.cases[1-looser] {
+	for _, one := range f.cases[otherSide(looser)] {
 		passes = append(passes, s.And(one.When, one.Gate.Passes()))
 	}
 	mayDeny := s.Or(denials...)

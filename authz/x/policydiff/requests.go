@@ -304,7 +304,7 @@ func (s *requestSet) varyRoutes(edited [2]editedSettings) {
 				}
 				for _, example := range r.Examples(q) {
 					s.add(example)
-					for _, e := range slices.Concat(edited[0].routes[r], edited[1].routes[r]) {
+					for _, e := range slices.Concat(edited[oldSide].routes[r], edited[newSide].routes[r]) {
 						if e.scope != "*" {
 							example.Host = strings.Replace(e.scope, "*", "any", 1)
 							s.add(example)
