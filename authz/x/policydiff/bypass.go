@@ -173,7 +173,8 @@ func (pr *prover) newBypasses(f *flow) (all []*contrast, err error) {
 				delivered = append(delivered, o.When)
 			}
 		}
-		if slices.Contains(delivered, one.When) || !pr.isPossible(one.When, -s.Or(delivered...)) {
+		wasDelivered := slices.Contains(delivered, one.When) || !pr.isPossible(one.When, -s.Or(delivered...))
+		if wasDelivered {
 			continue
 		}
 		skipped, _, err := pr.is.model.Gate([]proxypath.Proxy{*waypoint}, 0, received(&one))

@@ -170,7 +170,12 @@ func (d *detourSearch) combineOld(c *candidate) verdicts {
 	if len(c.old) == 0 {
 		return d.combine(&c.way, nil)
 	}
-	key := verdictsKey{&c.old[0], c.host, c.rewrittenHost(), c.rule.PathRewrite()}
+	key := verdictsKey{
+		old:           &c.old[0],
+		host:          c.host,
+		rewrittenHost: c.rewrittenHost(),
+		rewrite:       c.rule.PathRewrite(),
+	}
 	v, known := d.combined[key]
 	if !known {
 		v = d.combine(&c.way, c.old)

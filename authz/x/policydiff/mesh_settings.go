@@ -74,7 +74,7 @@ func (e *edit) changedSettings() (all []changedSetting) {
 			if was[field] == is[field] {
 				continue
 			}
-			c := changedSetting{manifest.Setting{Owner: owner, Field: field}, was[field], is[field]}
+			c := changedSetting{Setting: manifest.Setting{Owner: owner, Field: field}, was: was[field], is: is[field]}
 			if !c.restatesDefault() && !isIrrelevant(field) && !comparedSetting().MatchString(field) {
 				all = append(all, c)
 			}

@@ -34,8 +34,12 @@ var (
 
 // dependency returns the test for the policies whose effect depends on c.
 func (e *edit) dependency(c *changedSetting) policyTest {
-	if m := providerField().FindStringSubmatch(c.Field); m != nil && m[2] != "timeout" {
-		return func(p *istio.Policy) bool { return p.Spec.GetProvider().GetName() == m[1] }
+	if m := providerField().FindStringSubmatch(c.Field); m != nil {
+		provider := m[1]
+		field := m[2]
+		if field != "timeout" {
+			return func(p *istio.Policy) bool { return p.Spec.GetProvider().GetName() == provider }
+		}
 	}
 	if c.Owner != (istio.Object{}) {
 		return e.ownerDependency(c)

@@ -210,7 +210,8 @@ func routedWays(set *manifest.Set) (all []routedWay) {
 	for i := range all {
 		all[i].isOpaque = true
 	}
-	if len(set.Routes()) == 0 && (set.Counterpart == nil || len(set.Counterpart.Routes()) == 0) {
+	counterpartHasRoutes := set.Counterpart != nil && len(set.Counterpart.Routes()) > 0
+	if len(set.Routes()) == 0 && !counterpartHasRoutes {
 		return all
 	}
 	for _, r := range set.Routes() {
@@ -253,11 +254,12 @@ func waysThroughWaypoint(set *manifest.Set, service istio.Object) (all []routedW
 		if !port.HTTP {
 			continue
 		}
+		isThisPort := func(p mesh.Parent) bool {
+			hasPort := p.Port == 0 || port.Number == 0 || p.Port == port.Number
+			return p.Namespace == service.Namespace && p.Name == service.Name && hasPort
+		}
 		routes := slices.DeleteFunc(set.MeshRoutes(service), func(r *mesh.Route) bool {
-			return r.Kind == "HTTPRoute" && !slices.ContainsFunc(r.Parents, func(p mesh.Parent) bool {
-				hasPort := p.Port == 0 || port.Number == 0 || p.Port == port.Number
-				return p.Namespace == service.Namespace && p.Name == service.Name && hasPort
-			})
+			return r.Kind == "HTTPRoute" && !slices.ContainsFunc(r.Parents, isThisPort)
 		})
 		start := routedWay{
 			way:        way{entry: service, port: port.Number, host: "*"},

@@ -36,7 +36,8 @@ func (r *relatedWays) find(w *routedWay) (all []routedWay) {
 				continue
 			}
 			for _, old := range r.groups[group] {
-				if old.targetPort == to.port || old.targetPort == "" || to.port == "" {
+				mayShareTarget := old.targetPort == to.port || old.targetPort == "" || to.port == ""
+				if mayShareTarget {
 					old.targetPort = w.targetPort
 					all = append(all, old)
 				}
