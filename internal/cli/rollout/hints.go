@@ -50,7 +50,7 @@ func (sn *Snapshot) newRepair(w waypointRef, account, trafficType string) repair
 			break
 		}
 	}
-	return repair{options, g.isManualGateway()}
+	return repair{DedicatedWaypointOptions: options, usesCanaryCommand: g.isManualGateway()}
 }
 
 // isSplit reports whether a waypoint with the given percentage of a Service's
@@ -188,9 +188,10 @@ func (sn *Snapshot) exemption(o *kubeObject) string {
 	canary, _ := declaredCanary(o, &sn.Namespace)
 	_, hasOwnCanary := o.Metadata.Labels[canaryLabel]
 	inheritsCanary := o.Kind == "Service" && canary.name != "" && !hasOwnCanary
+	lacksWaypoint := current.name == "" || missing || (g != nil && !g.takes(trafficType))
 	label := "the label " + useWaypointLabel + "=" + current.name
 	switch {
-	case current.name == "", missing, g != nil && !g.takes(trafficType):
+	case lacksWaypoint:
 		label = "the label " + useWaypointLabel + "=none"
 	case inheritsCanary, sn.isForOtherAccount(current, o):
 		return ""

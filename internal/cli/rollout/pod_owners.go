@@ -134,14 +134,16 @@ func (sn *Snapshot) templatesWithoutPods() (pods []*kubeObject, notes []string) 
 		if c.Kind == "CronJob" {
 			template = objectAt(c.spec, "jobTemplate", "spec", "template")
 		}
-		p := newKubeObject(mergePatch(template, jsonObject{"kind": "Pod", "metadata": pick(c.decode()["metadata"], "name", "namespace")}))
+		metadata := pick(c.decode()["metadata"], "name", "namespace")
+		p := newKubeObject(mergePatch(template, jsonObject{"kind": "Pod", "metadata": metadata}))
 		p.Metadata.Owners = []ownerReference{{APIVersion: c.APIVersion, Kind: c.Kind, Name: c.Metadata.Name}}
-		if !c.isGatewayService() && !slices.ContainsFunc(sn.Pods, func(other kubeObject) bool {
+		isOwnPod := func(other kubeObject) bool {
 			name := other.destination().Name
 			isScheduledJob := c.Kind == "CronJob" && strings.HasPrefix(name, c.Metadata.Name+"-")
 			isOwned := name == c.Metadata.Name || isScheduledJob
 			return isOwned && !other.isFinished()
-		}) {
+		}
+		if !c.isGatewayService() && !slices.ContainsFunc(sn.Pods, isOwnPod) {
 			pods = append(pods, p)
 		}
 	}

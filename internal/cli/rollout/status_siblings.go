@@ -101,9 +101,8 @@ func (c *policyChecker) findSiblingGaps(n *Snapshot) (gaps []siblingGap) {
 // which the Service b also leads.
 func sharedPorts(a, b, pod *kubeObject) (ports []any) {
 	for _, port := range listAt(a.spec, "ports") {
-		if slices.ContainsFunc(listAt(b.spec, "ports"), func(other any) bool {
-			return pod.targetPort(other) == pod.targetPort(port)
-		}) {
+		hasSameTarget := func(other any) bool { return pod.targetPort(other) == pod.targetPort(port) }
+		if slices.ContainsFunc(listAt(b.spec, "ports"), hasSameTarget) {
 			ports = append(ports, port)
 		}
 	}
@@ -171,7 +170,8 @@ func (c *policyChecker) withoutGaps(n *Snapshot, gaps []siblingGap) objectSet {
 	for _, gap := range gaps {
 		name := gap.open.Metadata.Name
 		isOpen[name] = true
-		imitators[gap.guarded.Metadata.Name] = append(imitators[gap.guarded.Metadata.Name], targetRef{Kind: "Service", Name: name})
+		guardedName := gap.guarded.Metadata.Name
+		imitators[guardedName] = append(imitators[guardedName], targetRef{Kind: "Service", Name: name})
 		s[gap.open.key()] = mergePatch(gap.guarded.decode(), jsonObject{
 			"metadata": jsonObject{"name": name},
 			"spec":     jsonObject{"ports": gap.ports},
