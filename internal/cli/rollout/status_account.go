@@ -21,7 +21,7 @@ func (c *policyChecker) checkAccounts() {
 		w := waypointRef{sn.namespaceName(), name}
 		for _, account := range sn.accountsOf(w) {
 			m := sn.membersOf(w, account)
-			models := sync.OnceValues(func() ([2]*manifest.Set, error) { return c.strayModels(m.strays, w) })
+			models := sync.OnceValues(func() (modelPair, error) { return c.strayModels(m.strays, w) })
 			seen := map[istio.Object]bool{}
 			for _, o := range slices.Concat(m.strays, m.optedOut) {
 				isLeftHere := m.percent > 0 && sn.effectiveWaypoint(o) == here
@@ -36,7 +36,7 @@ func (c *policyChecker) checkAccounts() {
 
 // checkStray reports that o does not use the waypoint w of its account.
 func (c *policyChecker) checkStray(
-	o *kubeObject, w waypointRef, account string, m *membership, models func() ([2]*manifest.Set, error),
+	o *kubeObject, w waypointRef, account string, m *membership, models func() (modelPair, error),
 ) {
 	sn, r := c.cluster, c.report
 	g := sn.findGateway(w.name)
@@ -116,14 +116,17 @@ func (sn *Snapshot) servesRequests(p *kubeObject) bool {
 		slices.ContainsFunc(sn.Services, func(s kubeObject) bool { return s.selectsPod(p) })
 }
 
+// A modelPair holds the cluster as it is, and as it is meant to be.
+type modelPair struct{ actual, intended *manifest.Set }
+
 // strayModels returns today's model, and one in which the strays use the waypoint
 // w. Each stray pod is a workload of its own, because its siblings may have moved.
-func (c *policyChecker) strayModels(strays []*kubeObject, w waypointRef) (models [2]*manifest.Set, err error) {
+func (c *policyChecker) strayModels(strays []*kubeObject, w waypointRef) (models modelPair, err error) {
 	objects := maps.Clone(c.objects)
 	for _, o := range strays {
 		objects.apply(new(patchStep(o, jsonObject{"metadata": jsonObject{"ownerReferences": nil}})))
 	}
-	if models[0], err = c.model(objects); err != nil {
+	if models.actual, err = c.model(objects); err != nil {
 		return models, err
 	}
 	for _, o := range strays {
@@ -131,18 +134,18 @@ func (c *policyChecker) strayModels(strays []*kubeObject, w waypointRef) (models
 			objects.useWaypoint(o, w)
 		}
 	}
-	models[1], err = c.model(objects)
+	models.intended, err = c.model(objects)
 	return models, err
 }
 
 // harmOfStray describes how the clients of o are affected, given the result of
 // [policyChecker.strayModels]. It returns "" if they are not.
-func (c *policyChecker) harmOfStray(o *kubeObject, models func() ([2]*manifest.Set, error)) (string, error) {
+func (c *policyChecker) harmOfStray(o *kubeObject, models func() (modelPair, error)) (string, error) {
 	pair, err := models()
 	if err != nil {
 		return "", err
 	}
-	actual, intended := pair[0], pair[1]
+	actual, intended := pair.actual, pair.intended
 	d := o.destination()
 	d.Name = o.Metadata.Name
 	isCalled := o.Kind == "Service" ||
