@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -137,17 +138,31 @@ func (sn *Snapshot) templatesWithoutPods() (pods []*kubeObject, notes []string) 
 		metadata := pick(c.decode()["metadata"], "name", "namespace")
 		p := newKubeObject(mergePatch(template, jsonObject{"kind": "Pod", "metadata": metadata}))
 		p.Metadata.Owners = []ownerReference{{APIVersion: c.APIVersion, Kind: c.Kind, Name: c.Metadata.Name}}
-		isOwnPod := func(other kubeObject) bool {
-			name := other.destination().Name
-			isScheduledJob := c.Kind == "CronJob" && strings.HasPrefix(name, c.Metadata.Name+"-")
-			isOwned := name == c.Metadata.Name || isScheduledJob
-			return isOwned && !other.isFinished()
-		}
+		isOwnPod := func(other kubeObject) bool { return other.belongsTo(&c) && !other.isFinished() }
 		if !c.isGatewayService() && !slices.ContainsFunc(sn.Pods, isOwnPod) {
 			pods = append(pods, p)
 		}
 	}
 	return pods, notes
+}
+
+// belongsTo reports whether the workload controller created the pod o. The pod's
+// owner shows that, because Kubernetes names it after the controller.
+func (o *kubeObject) belongsTo(controller *kubeObject) bool {
+	if len(o.Metadata.Owners) == 0 {
+		return false
+	}
+	owner := o.Metadata.Owners[0]
+	name := controller.Metadata.Name
+	switch {
+	case controller.Kind == "Deployment" && owner.Kind == "ReplicaSet":
+		return o.destination().Name == name
+	case controller.Kind == "CronJob" && owner.Kind == "Job":
+		scheduledTime, hasPrefix := strings.CutPrefix(owner.Name, name+"-")
+		_, err := strconv.ParseUint(scheduledTime, 10, 64)
+		return hasPrefix && err == nil
+	}
+	return owner.Kind == controller.Kind && owner.Name == name
 }
 
 // movePods returns the steps that send the traffic of pods to o's waypoint. At

@@ -1,0 +1,41 @@
+package rollout
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestOnlyOwnPodsHideTemplate(t *testing.T) {
+	for _, c := range []struct {
+		controller, podOwner string // as "KIND NAME"
+		hasPods              bool
+	}{
+		{"Deployment report", "ReplicaSet report-5d9f", true},
+		{"Deployment report", "ReplicaSet report-api-5d9f", false},
+		{"Deployment report", "StatefulSet report", false},
+		{"Deployment report", "", false},
+		{"StatefulSet report", "StatefulSet report", true},
+		{"StatefulSet report", "ReplicaSet report-5d9f", false},
+		{"DaemonSet report", "DaemonSet report", true},
+		{"CronJob report", "Job report-29980800", true},
+		{"CronJob report", "Job report-daily-29980800", false},
+		{"CronJob report", "Job 29980800", false},
+		{"CronJob report", "ReplicaSet report-api-5d9f", false},
+		{"CronJob report", "ReplicaSet report-5d9f", false},
+	} {
+		owners := ""
+		if kind, name, ok := strings.Cut(c.podOwner, " "); ok {
+			owners = fmt.Sprintf(`{"kind":%q,"name":%q}`, kind, name)
+		}
+		sn := parseState(t, `{"kind":"Pod","metadata":{"name":"report","namespace":"shop",`+
+			`"labels":{"pod-template-hash":"5d9f"},"ownerReferences":[`+owners+`]}}`)
+		kind, name, _ := strings.Cut(c.controller, " ")
+		controller := newKubeObject(jsonObject{"kind": kind, "metadata": jsonObject{"name": name, "namespace": "shop"}})
+		sn.readControllers = func() ([]kubeObject, map[string]error) { return []kubeObject{*controller}, nil }
+		templates, _ := sn.templatesWithoutPods()
+		if got := len(templates) == 0; got != c.hasPods {
+			t.Errorf("%s beside a pod of %q: has pods = %t, want %t", c.controller, c.podOwner, got, c.hasPods)
+		}
+	}
+}
