@@ -93,6 +93,8 @@ var commandBuilders = map[string]func(formatToken, Options) (compiledCommand, er
 	},
 }
 
+// errUnknownOperator must not produce the phrase configwarning.IsUnsupported,
+// because istiod would then get no NACK for a misspelled operator.
 var errUnknownOperator = errors.New("unknown or not supported")
 
 // compileCommand compiles one command token. It returns an error if the command
