@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -130,7 +129,12 @@ func (sn *Snapshot) templatesWithoutPods() (pods []*kubeObject, notes []string) 
 	if err := joinUnread(unread); err != nil {
 		addOnce(&notes, "not checked: workloads without pods (%s)", oneLine(err))
 	}
+	hasCronJobs := slices.ContainsFunc(controllers, func(c kubeObject) bool { return c.Kind == "CronJob" })
+	hasPods := sn.controllersWithPods(hasCronJobs)
 	for _, c := range controllers {
+		if c.isGatewayService() || hasPods[controllerRef{kind: c.Kind, name: c.Metadata.Name}] {
+			continue
+		}
 		template := objectAt(c.spec, "template")
 		if c.Kind == "CronJob" {
 			template = objectAt(c.spec, "jobTemplate", "spec", "template")
@@ -138,31 +142,43 @@ func (sn *Snapshot) templatesWithoutPods() (pods []*kubeObject, notes []string) 
 		metadata := pick(c.decode()["metadata"], "name", "namespace")
 		p := newKubeObject(mergePatch(template, jsonObject{"kind": "Pod", "metadata": metadata}))
 		p.Metadata.Owners = []ownerReference{{APIVersion: c.APIVersion, Kind: c.Kind, Name: c.Metadata.Name}}
-		isOwnPod := func(other kubeObject) bool { return other.belongsTo(&c) && !other.isFinished() }
-		if !c.isGatewayService() && !slices.ContainsFunc(sn.Pods, isOwnPod) {
-			pods = append(pods, p)
-		}
+		pods = append(pods, p)
 	}
 	return pods, notes
 }
 
-// belongsTo reports whether the workload controller created the pod o. The pod's
-// owner shows that, because Kubernetes names it after the controller.
-func (o *kubeObject) belongsTo(controller *kubeObject) bool {
-	if len(o.Metadata.Owners) == 0 {
-		return false
+// A controllerRef names an owner of pods within a namespace.
+type controllerRef struct{ kind, name string }
+
+// controllersWithPods returns the owners of the unfinished pods, including their
+// Deployments. To include CronJobs, it has to read each Job, because one that was
+// started by hand can have any name.
+func (sn *Snapshot) controllersWithPods(includeCronJobs bool) map[controllerRef]bool {
+	hasPods := map[controllerRef]bool{}
+	for _, pod := range sn.Pods {
+		if pod.isFinished() || len(pod.Metadata.Owners) == 0 {
+			continue
+		}
+		owner := pod.Metadata.Owners[0]
+		ref := controllerRef{kind: owner.Kind, name: owner.Name}
+		if hasPods[ref] {
+			continue
+		}
+		hasPods[ref] = true
+		switch {
+		case owner.Kind == "ReplicaSet":
+			hasPods[controllerRef{kind: "Deployment", name: pod.destination().Name}] = true
+		case owner.Kind == "Job" && includeCronJobs:
+			job, err := sn.getObject(ownerResourceName(owner), owner.Name)
+			if err != nil {
+				continue // Its CronJob then counts as idle, so its template is still checked.
+			}
+			for _, o := range job.Metadata.Owners {
+				hasPods[controllerRef{kind: o.Kind, name: o.Name}] = true
+			}
+		}
 	}
-	owner := o.Metadata.Owners[0]
-	name := controller.Metadata.Name
-	switch {
-	case controller.Kind == "Deployment" && owner.Kind == "ReplicaSet":
-		return o.destination().Name == name
-	case controller.Kind == "CronJob" && owner.Kind == "Job":
-		scheduledTime, hasPrefix := strings.CutPrefix(owner.Name, name+"-")
-		_, err := strconv.ParseUint(scheduledTime, 10, 64)
-		return hasPrefix && err == nil
-	}
-	return owner.Kind == controller.Kind && owner.Name == name
+	return hasPods
 }
 
 // movePods returns the steps that send the traffic of pods to o's waypoint. At

@@ -7,6 +7,15 @@ import (
 )
 
 func TestOnlyOwnPodsHideTemplate(t *testing.T) {
+	jobOf := func(cronJob string) string {
+		return `{"kind":"Job","metadata":{"ownerReferences":[{"kind":"CronJob","name":"` + cronJob + `"}]}}`
+	}
+	jobs := map[string]string{
+		"job report-29980800":       jobOf("report"),
+		"job by-hand":               jobOf("report"),
+		"job report-daily-29980800": jobOf("report-daily"),
+		"job report-2027":           `{"kind":"Job"}`,
+	}
 	for _, c := range []struct {
 		controller, podOwner string // as "KIND NAME"
 		hasPods              bool
@@ -20,7 +29,9 @@ func TestOnlyOwnPodsHideTemplate(t *testing.T) {
 		{"DaemonSet report", "DaemonSet report", true},
 		{"CronJob report", "Job report-29980800", true},
 		{"CronJob report", "Job report-daily-29980800", false},
-		{"CronJob report", "Job 29980800", false},
+		{"CronJob report", "Job by-hand", true},
+		{"CronJob report", "Job report-2027", false},
+		{"CronJob report", "Job report-unreadable", false},
 		{"CronJob report", "ReplicaSet report-api-5d9f", false},
 		{"CronJob report", "ReplicaSet report-5d9f", false},
 	} {
@@ -33,6 +44,7 @@ func TestOnlyOwnPodsHideTemplate(t *testing.T) {
 		kind, name, _ := strings.Cut(c.controller, " ")
 		controller := newKubeObject(jsonObject{"kind": kind, "metadata": jsonObject{"name": name, "namespace": "shop"}})
 		sn.readControllers = func() ([]kubeObject, map[string]error) { return []kubeObject{*controller}, nil }
+		sn.getObject = fakeObjectGetter(jobs)
 		templates, _ := sn.templatesWithoutPods()
 		if got := len(templates) == 0; got != c.hasPods {
 			t.Errorf("%s beside a pod of %q: has pods = %t, want %t", c.controller, c.podOwner, got, c.hasPods)
