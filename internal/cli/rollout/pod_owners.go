@@ -130,7 +130,10 @@ func (sn *Snapshot) templatesWithoutPods() (pods []*kubeObject, notes []string) 
 		addOnce(&notes, "not checked: workloads without pods (%s)", oneLine(err))
 	}
 	hasCronJobs := slices.ContainsFunc(controllers, func(c kubeObject) bool { return c.Kind == "CronJob" })
-	hasPods := sn.controllersWithPods(hasCronJobs)
+	hasPods, err := sn.controllersWithPods(hasCronJobs)
+	if err != nil {
+		addOnce(&notes, "not checked: whether each CronJob has pods (%s)", oneLine(err))
+	}
 	for _, c := range controllers {
 		if c.isGatewayService() || hasPods[controllerRef{kind: c.Kind, name: c.Metadata.Name}] {
 			continue
@@ -152,9 +155,11 @@ type controllerRef struct{ kind, name string }
 
 // controllersWithPods returns the owners of the unfinished pods, including their
 // Deployments. To include CronJobs, it has to read each Job, because one that was
-// started by hand can have any name.
-func (sn *Snapshot) controllersWithPods(includeCronJobs bool) map[controllerRef]bool {
+// started by hand can have any name. If a Job cannot be read, it returns the other
+// owners and the first error.
+func (sn *Snapshot) controllersWithPods(includeCronJobs bool) (map[controllerRef]bool, error) {
 	hasPods := map[controllerRef]bool{}
+	var firstErr error
 	for _, pod := range sn.Pods {
 		if pod.isFinished() || len(pod.Metadata.Owners) == 0 {
 			continue
@@ -171,14 +176,15 @@ func (sn *Snapshot) controllersWithPods(includeCronJobs bool) map[controllerRef]
 		case owner.Kind == "Job" && includeCronJobs:
 			job, err := sn.getObject(ownerResourceName(owner), owner.Name)
 			if err != nil {
-				continue // Its CronJob then counts as idle, so its template is still checked.
+				firstErr = cmp.Or(firstErr, err)
+				continue
 			}
 			for _, o := range job.Metadata.Owners {
 				hasPods[controllerRef{kind: o.Kind, name: o.Name}] = true
 			}
 		}
 	}
-	return hasPods
+	return hasPods, firstErr
 }
 
 // movePods returns the steps that send the traffic of pods to o's waypoint. At

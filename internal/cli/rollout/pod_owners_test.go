@@ -45,9 +45,12 @@ func TestOnlyOwnPodsHideTemplate(t *testing.T) {
 		controller := newKubeObject(jsonObject{"kind": kind, "metadata": jsonObject{"name": name, "namespace": "shop"}})
 		sn.readControllers = func() ([]kubeObject, map[string]error) { return []kubeObject{*controller}, nil }
 		sn.getObject = fakeObjectGetter(jobs)
-		templates, _ := sn.templatesWithoutPods()
+		templates, notes := sn.templatesWithoutPods()
 		if got := len(templates) == 0; got != c.hasPods {
 			t.Errorf("%s beside a pod of %q: has pods = %t, want %t", c.controller, c.podOwner, got, c.hasPods)
+		}
+		if wantNote := c.podOwner == "Job report-unreadable"; (len(notes) > 0) != wantNote {
+			t.Errorf("%s beside a pod of %q: notes = %q, want a note = %t", c.controller, c.podOwner, notes, wantNote)
 		}
 	}
 }
