@@ -29,7 +29,7 @@ func (di *differ) gaps(c *comparison) (out []string) {
 	return out
 }
 
-// findGaps records the edits beside the policies that no comparison in found covers.
+// findGaps records the edits to other resources that no comparison in found covers.
 func (di *differ) findGaps(found []*serviceChanges) {
 	var sides [2]policydiff.PolicyRevision
 	for i, set := range di.sets {
