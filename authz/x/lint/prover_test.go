@@ -123,6 +123,26 @@ func TestAbandonedProofIsNoProof(t *testing.T) {
 	if c.isImpossible(condition) {
 		t.Error("isImpossible() = true for a possible condition after the solver gave up")
 	}
+
+	// The linter replaces such a prover, and ends its search after 20 of them.
+	const policy = "{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p}, " +
+		`spec: {rules: [{to: [{operation: {paths: ["/a/{**}"]}}]}, {to: [{operation: {paths: ["/a/{*}"]}}]}]}}`
+	file := manifest.SourceFile{Name: "p.yaml", Data: []byte("---\n" + policy)}
+	set, err := manifest.Read([]manifest.SourceFile{file}, manifest.Options{})
+	testutil.NoError(t, err)
+	for earlier, want := range map[int]string{18: "perhaps-shadowed", 19: "overlap-limit"} {
+		l := newLinter(set, Options{})
+		l.abandonedProofs = earlier
+		l.currentProver = c
+		l.reportLessEvidentRedundancy([]policyRule{{l.policies[0], 1}}, map[policyRule]bool{})
+		if len(l.findings) != 1 || l.findings[0].RuleID != want {
+			t.Errorf("after %d abandoned proofs: findings = %v, want only %s", earlier+1, l.findings, want)
+		}
+		if l.prover().Err() != nil || l.countAbandonedProofs() != earlier+1 {
+			t.Errorf("new prover: error = %v after %d abandoned proofs, want nil after %d",
+				l.prover().Err(), l.countAbandonedProofs(), earlier+1)
+		}
+	}
 }
 
 // sampleFieldValues lists the values from which random rules are built. It is

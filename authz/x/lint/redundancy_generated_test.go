@@ -352,8 +352,6 @@ func TestFindingsAboutOverlap(t *testing.T) {
 		unknown = `targetRefs: [{kind: Service, group: "", name: elsewhere}]`
 		fromWeb = "from: [{source: {namespaces: [web]}}]"
 	)
-	from := func(source string) string { return "{from: [{source: {" + source + "}}]}" }
-	to := func(operation string) string { return "{to: [{operation: {" + operation + "}}]}" }
 	lacksRole := func(role string) string {
 		return `{when: [{key: "request.auth.claims[roles]", notValues: [` + role + "]}]}"
 	}

@@ -40,26 +40,24 @@ spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
 // repository of examples, lint does not advise removing a rule because of a
 // policy in another example.
 func TestRulesInIndependentDirectoriesAreNotRedundant(t *testing.T) {
-	policy := func(name string) string {
-		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name +
-			"}\nspec: {rules: [{to: [{operation: {methods: [GET]}}]}]}"
-	}
-	set, err := manifest.Read([]manifest.SourceFile{
-		{Name: "a/p.yaml", Data: []byte(policy("a"))}, {Name: "b/p.yaml", Data: []byte(policy("b"))},
-	}, manifest.Options{})
-	testutil.NoError(t, err)
-	for several, want := range map[bool]lint.Severity{true: lint.Info, false: lint.Warning} {
-		found := lint.Check(set, lint.Options{DirsAreDeployedSeparately: several})
-		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.RuleID == "shadowed-rule" })
-		if i < 0 {
-			t.Errorf("several = %v: findings = %v, want shadowed-rule among them", several, found)
-			continue
-		}
-		if found[i].Severity != want {
-			t.Errorf("several = %v: Severity = %v, want %v", several, found[i].Severity, want)
-		}
-		if found[i].Fix != "" {
-			t.Errorf(`several = %v: Fix = %q, want ""`, several, found[i].Fix)
+	get := to("methods: [GET]")
+	for rule, other := range map[string]string{
+		"shadowed-rule":     shopPolicy("q", onService+rules(get)),
+		"deny-covers-allow": deny(get),
+	} {
+		for _, c := range []struct {
+			otherFile string
+			several   bool
+			want      lint.Severity
+		}{{"b/q.yaml", true, lint.Info}, {"b/q.yaml", false, lint.Warning}, {"a/q.yaml", true, lint.Warning}} {
+			set, err := manifest.Read([]manifest.SourceFile{
+				{Name: "a/p.yaml", Data: []byte(allow(get))}, {Name: c.otherFile, Data: []byte(other)},
+			}, manifest.Options{})
+			testutil.NoError(t, err)
+			found := lint.Check(set, lint.Options{DirsAreDeployedSeparately: c.several})
+			if len(found) != 1 || found[0].RuleID != rule || found[0].Severity != c.want || found[0].Fix != "" {
+				t.Errorf("%+v: findings = %v, want only %s, without a fix", c, found, rule)
+			}
 		}
 	}
 }

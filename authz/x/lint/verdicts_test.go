@@ -2,12 +2,15 @@ package lint_test
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func object(apiVersion, kind, metadata, spec string) string {
@@ -21,6 +24,68 @@ func shopPolicy(name, spec string) string {
 func shopLogin(target string) string {
 	return object("security.istio.io/v1", "RequestAuthentication", "namespace: shop, name: login",
 		target+`jwtRules: [{issuer: login, jwksUri: "https://login.example/keys"}]`)
+}
+
+func to(operation string) string { return "{to: [{operation: {" + operation + "}}]}" }
+
+func from(source string) string { return "{from: [{source: {" + source + "}}]}" }
+
+func when(key, values string) string { return `{when: [{key: "` + key + `", ` + values + "}]}" }
+
+func rules(all ...string) string { return "rules: [" + strings.Join(all, ", ") + "]" }
+
+func allow(all ...string) string { return shopPolicy("p", onService+rules(all...)) }
+
+func deny(all ...string) string { return shopPolicy("d", onService+"action: DENY, "+rules(all...)) }
+
+func meshConfig(settings string) string {
+	return "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: istio, namespace: istio-system}, " +
+		"data: {mesh: '{" + settings + "}'}}\n"
+}
+
+// A lintRun says how to lint the inputs of a table.
+type lintRun struct {
+	disabled string              // IDs of lint rules, separated by spaces
+	complete []manifest.Extent   // what a cluster has confirmed
+	prepare  func(*manifest.Set) // adds what only a directory can have
+}
+
+// A findingsCase lists all findings for an input, separated by "; ". Each has the
+// form "SEVERITY RULE FIELD: FIX". A question mark after the severity stands for a
+// message that starts with a caveat, which is part of the fingerprint.
+type findingsCase struct{ input, want string }
+
+// usualFieldPrefix matches the part of a field's path that a findingsCase omits.
+var usualFieldPrefix = regexp.MustCompile(`^spec\.(rules\[0\]\.((from|to)\[0\]\.\w+\.)?)?`)
+
+func (run lintRun) check(t *testing.T, cases []findingsCase) {
+	t.Helper()
+	for _, c := range cases {
+		set, err := manifest.Read([]manifest.SourceFile{{Name: "in.yaml", Data: []byte(c.input)}},
+			manifest.Options{Coverage: manifest.Coverage{Complete: run.complete}})
+		testutil.NoError(t, err)
+		if run.prepare != nil {
+			run.prepare(set)
+		}
+		var all []string
+		for _, f := range lint.Check(set, lint.Options{DisabledRules: strings.Fields(run.disabled)}) {
+			text := string(f.Severity)
+			if strings.HasPrefix(f.Message, "The input may be incomplete") {
+				text += "?"
+			}
+			text += " " + f.RuleID + " " + usualFieldPrefix.ReplaceAllString(f.FieldPath, "")
+			if f.Fix != "" {
+				text += ": " + strings.TrimPrefix(f.Fix, "replace with ")
+			}
+			if hasFix := f.Fix != ""; hasFix != (f.Edit != nil) || hasFix == (f.Hint != "") {
+				t.Errorf("finding = %#v, want either a fix with its edit or a hint", f)
+			}
+			all = append(all, text)
+		}
+		if got := strings.Join(all, "; "); got != c.want {
+			t.Errorf("findings = %q, want %q; input:\n%s", got, c.want, c.input)
+		}
+	}
 }
 
 // A verdictCase says what one rule must report for an input: nothing, or a finding
@@ -54,25 +119,29 @@ func checkVerdicts(t *testing.T, cases []verdictCase) {
 const (
 	onService  = `targetRefs: [{kind: Service, group: "", name: cart}], `
 	onCartPods = `selector: {matchLabels: {app: cart}}, `
+	onIngress  = `selector: {matchLabels: {istio: ingressgateway}}, `
 	allowsWeb  = `rules: [{from: [{source: {namespaces: [web]}}]}]`
 	deniesPOST = `action: DENY, rules: [{to: [{operation: {methods: [POST]}}]}]`
 )
 
+// These objects make up the namespace shop.
+var (
+	ambient  = object("v1", "Namespace", "name: shop, labels: {istio.io/dataplane-mode: ambient}", "")
+	enrolled = object("v1", "Namespace",
+		"name: shop, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}", "")
+	sidecars = object("v1", "Namespace", "name: shop, labels: {istio-injection: enabled}", "")
+	waypoint = object("gateway.networking.k8s.io/v1", "Gateway", "name: waypoint, namespace: shop",
+		"gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]")
+	service = object("v1", "Service", "name: cart, namespace: shop",
+		"selector: {app: cart}, ports: [{name: http, port: 80, targetPort: 8080}, {name: tcp-db, port: 5432}]")
+	httpService = object("v1", "Service", "name: cart, namespace: shop",
+		"selector: {app: cart}, ports: [{name: http, port: 80}]")
+	pod      = object("v1", "Pod", "name: cart, namespace: shop, labels: {app: cart}", "serviceAccountName: cart")
+	complete = enrolled + waypoint + service + pod
+)
+
 func TestVerdictsDependOnMesh(t *testing.T) {
 	t.Parallel()
-	var (
-		ambient  = object("v1", "Namespace", "name: shop, labels: {istio.io/dataplane-mode: ambient}", "")
-		enrolled = object("v1", "Namespace", "name: shop, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}", "")
-		sidecars = object("v1", "Namespace", "name: shop, labels: {istio-injection: enabled}", "")
-		waypoint = object("gateway.networking.k8s.io/v1", "Gateway", "name: waypoint, namespace: shop",
-			"gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]")
-		service = object("v1", "Service", "name: cart, namespace: shop",
-			"selector: {app: cart}, ports: [{name: http, port: 80, targetPort: 8080}, {name: tcp-db, port: 5432}]")
-		httpService = object("v1", "Service", "name: cart, namespace: shop", "selector: {app: cart}, ports: [{name: http, port: 80}]")
-		pod         = object("v1", "Pod", "name: cart, namespace: shop, labels: {app: cart}", "serviceAccountName: cart")
-		complete    = enrolled + waypoint + service + pod
-	)
-	onIngress := "selector: {matchLabels: {istio: ingressgateway}}, "
 	forHost := `rules: [{to: [{operation: {hosts: [shop.example]}}]}]`
 	onlyWaypoint := `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]`
 	checkVerdicts(t, []verdictCase{
@@ -133,10 +202,7 @@ func TestVerdictsOnValues(t *testing.T) {
 	policy := func(action, rules string) string {
 		return shopPolicy("p", onService+"action: "+action+", rules: ["+rules+"]")
 	}
-	to := func(operation string) string { return "{to: [{operation: {" + operation + "}}]}" }
-	from := func(source string) string { return "{from: [{source: {" + source + "}}]}" }
-	decodingMesh := "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\n" +
-		"data: {mesh: 'pathNormalization: {normalization: DECODE_AND_MERGE_SLASHES}'}\n"
+	decodingMesh := meshConfig("pathNormalization: {normalization: DECODE_AND_MERGE_SLASHES}")
 	checkVerdicts(t, []verdictCase{
 		{"a gRPC method", findingid.MethodForm, lint.Error, policy("ALLOW", to("methods: [shop.Stock/List]"))},
 		{"all methods of a gRPC service", findingid.MethodForm, lint.Error, policy("ALLOW", to(`methods: ["/shop.Stock/*"]`))},
