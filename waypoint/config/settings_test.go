@@ -1,13 +1,19 @@
 package config
 
 import (
+	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"net/netip"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
@@ -17,8 +23,15 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-// typePattern matches the short form <NAME> of an "@type" field.
-var typePattern = regexp.MustCompile(`<([\w.]+)>`)
+var (
+	// typePattern matches the short form <NAME> of an "@type" field.
+	typePattern = regexp.MustCompile(`<([\w.]+)>`)
+	// abbreviationPattern matches @NAME(ARGUMENT), with one level of inner parentheses.
+	abbreviationPattern = regexp.MustCompile(`@[\w-]+\((?:[^()]|\([^()]*\))*\)`)
+	commentPattern      = regexp.MustCompile(`(?m)^(#.*)?\n`)
+	pushPattern         = regexp.MustCompile(`; (then: |after: )`)
+	comparisonPattern   = regexp.MustCompile(`^([^ :]+) (=|!=|~) (.*)`)
+)
 
 // constantsByName holds the values that a case may name.
 var constantsByName = map[string]any{
@@ -40,92 +53,165 @@ var constantsByName = map[string]any{
 // case is a setting, followed by indented lines with its effects according to
 // Envoy's reference or the manual:
 //
-//	PATH = VALUE   a field of the result that the section "root" selects
-//	fails: TEXT    a part fails closed, for a reason that contains TEXT
-//	note: TEXT     the report has such a note
+//	PATH = VALUE    a field below the one that the section "root" selects, or of
+//	                [pushResult] if PATH starts with a slash. The other operators are
+//	                != and ~ (contains). "previous" is the value before this push
+//	fails: TEXT     a part fails closed, for a reason that contains TEXT
+//	held: TEXT      a part serves its last valid version
+//	rejected: TEXT  the Validator rejects a resource
+//	note: TEXT      the report has such a note
+//	invalid: TEXT   the report has such a note, and istiod gets a NACK
+//	then: SETTING   another push, to which the following effects apply
+//	after: TIME     the same push again, after that time
 //
-// Without "fails", nothing may fail closed.
+// A push may have only the kinds of problems that it lists. Semicolons separate
+// effects, four spaces continue a line, and # starts a comment. The section
+// "options" can enable "validation" and "warming".
 func TestSettings(t *testing.T) {
 	t.Parallel()
-	expand := func(text string) string {
+	expand := loadAbbreviations(t)
+	for _, file := range testutil.Glob(t, "testdata/settings/*.txt") {
+		in := golden.Read(t, file)
+		in.Add("expanded", expand(in.Text("resources")))
+		cases := commentPattern.ReplaceAllString(in.Text("cases"), "")
+		cases = strings.NewReplacer("\n    ", " ", "\n  ", "; ").Replace(cases)
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				for c := range strings.Lines(cases) {
+					runSettingsCase(t, in, strings.TrimSpace(c), expand)
+				}
+			})
+		})
+	}
+}
+
+func runSettingsCase(t *testing.T, in golden.Archive, c string, expand func(string) string) {
+	proxies := []*settingsProxy{newSettingsProxy(t, in, false)}
+	if proxies[0].validator != nil {
+		proxies = append(proxies, newSettingsProxy(t, in, true))
+	}
+	var res Resources
+	for push := range strings.SplitSeq(pushPattern.ReplaceAllString(c, "\n$1"), "\n") {
+		lines := strings.Split(strings.TrimPrefix(push, "then: "), "; ")
+		setting, effects := lines[0], lines[1:]
+		if wait, ok := strings.CutPrefix(setting, "after: "); ok {
+			time.Sleep(testutil.Must(time.ParseDuration(wait)))
+		} else {
+			res = Resources{}
+			text := strings.Replace(in.Text("expanded"), "$", expand(setting), 1)
+			if err := addYAMLResources(&res, strings.ReplaceAll(text, "[, ", "[")); err != nil {
+				t.Errorf("%s: %v", setting, err)
+				return
+			}
+		}
+		for _, p := range proxies {
+			if err := errors.Join(p.push(res), p.checkEffects(effects)); err != nil {
+				t.Errorf("%s (large: %v):\n%v", setting, p.isLarge, err)
+			}
+		}
+	}
+}
+
+// loadAbbreviations returns a function that expands the short forms in a setting.
+func loadAbbreviations(t *testing.T) func(string) string {
+	definitions := map[string]string{}
+	text := testutil.ReadFile(t, "testdata/settings/abbreviations")
+	for line := range strings.Lines(strings.ReplaceAll(commentPattern.ReplaceAllString(text, ""), "\n    ", " ")) {
+		name, definition, _ := strings.Cut(strings.TrimSpace(line), " = ")
+		definitions[name] = definition
+	}
+	return func(text string) string {
+		for abbreviationPattern.MatchString(text) {
+			text = abbreviationPattern.ReplaceAllStringFunc(text, func(call string) string {
+				name, argument, _ := strings.Cut(strings.TrimSuffix(call, ")"), "(")
+				if definitions[name] == "" {
+					t.Errorf("unknown abbreviation %s", name)
+				}
+				return strings.ReplaceAll(definitions[name], "$", argument)
+			})
+		}
 		return typePattern.ReplaceAllString(text, `"@type": type.googleapis.com/envoy.$1`)
 	}
-	for _, file := range testutil.Glob(t, "testdata/settings/*.txt") {
-		in := golden.Parse(testutil.ReadFile(t, file))
-		cases := strings.ReplaceAll(strings.TrimSpace(in.Text("cases")), "\n  ", "\x00")
-		for c := range strings.Lines(cases) {
-			lines := strings.Split(strings.TrimSpace(c), "\x00")
-			setting, effects := lines[0], lines[1:]
-			var res Resources
-			if err := addYAMLResources(&res, expand(strings.Replace(in.Text("resources"), "$", setting, 1))); err != nil {
-				t.Errorf("%s: %s: %v", file, setting, err)
-				continue
-			}
-			config, report := New(fakeOptions()).Compile(res)
-			for _, err := range checkEffects(config, report, strings.TrimSpace(in.Text("root")), effects) {
-				t.Errorf("%s: %s: %v", file, setting, err)
-			}
-		}
-	}
 }
 
-func checkEffects(config *compiled.Config, report *Report, root string, effects []string) (errs []error) {
-	mayFail := false
+// checkEffects compares the result of the last push with effects.
+func (p *settingsProxy) checkEffects(effects []string) error {
+	var errs []error
+	problems := p.problemsByKind()
+	unexpected := maps.Clone(problems)
 	for _, effect := range effects {
-		kind, text, _ := strings.Cut(effect, ": ")
-		got := ""
-		switch kind {
-		case "fails":
-			mayFail = true
-			got = fmt.Sprint(report.Unapplied)
-		case "note":
-			got = fmt.Sprint(report.Notes)
-		default:
-			path, want, _ := strings.Cut(effect, " = ")
-			if constant, ok := constantsByName[want]; ok {
-				want = fmt.Sprint(constant)
-			}
-			if value := fieldAt(config, root+"."+path); value != want {
-				errs = append(errs, fmt.Errorf("%s = %s, want %s", path, value, want))
-			}
+		if m := comparisonPattern.FindStringSubmatch(effect); m != nil {
+			errs = append(errs, p.compare(m[1], m[2], m[3]))
 			continue
 		}
-		if !strings.Contains(got, text) {
-			errs = append(errs, fmt.Errorf("got %s, want %s", got, effect))
+		kind, text, _ := strings.Cut(effect, ": ")
+		delete(unexpected, kind)
+		if problems[kind] == "" || !strings.Contains(problems[kind], text) {
+			errs = append(errs, fmt.Errorf("problems = %q, want %s", problems, effect))
 		}
 	}
-	if !mayFail && len(report.Unapplied) > 0 {
-		errs = append(errs, fmt.Errorf("unapplied parts = %v, want none", report.Unapplied))
+	if len(unexpected) > 0 {
+		errs = append(errs, fmt.Errorf("unexpected problems: %q", unexpected))
 	}
-	return errs
+	return errors.Join(errs...)
 }
 
-// fieldAt formats the value at path, whose elements are names of fields, keys of
-// maps, indexes of slices, or "len". It returns "nil" if the path leads to nothing.
-func fieldAt(root any, path string) string {
-	v := reflect.Indirect(reflect.ValueOf(root))
-	for step := range strings.SplitSeq(path, ".") {
-		i, err := strconv.Atoi(step)
-		switch {
-		case step == "len":
-			v = reflect.ValueOf(v.Len())
-		case v.Kind() == reflect.Map:
-			v = v.MapIndex(reflect.ValueOf(step))
-		case err != nil:
-			v = v.FieldByName(step)
-		case i < v.Len():
-			v = v.Index(i)
-		default:
-			return "nil"
-		}
-		for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
-			v = v.Elem()
-		}
-		if !v.IsValid() {
-			return "nil"
-		}
+func (p *settingsProxy) compare(path, operator, want string) error {
+	path, isAbsolute := strings.CutPrefix(path, "/")
+	if !isAbsolute {
+		path = p.root + "." + path
 	}
-	return fmt.Sprint(v)
+	steps := strings.Split(path, ".")
+	got := fieldAt(reflect.ValueOf(p.result), steps)
+	if constant, ok := constantsByName[want]; ok {
+		want = fmt.Sprint(constant)
+	} else if want == "previous" {
+		want = fieldAt(reflect.ValueOf(p.previous), steps)
+	}
+	holds := map[string]bool{"=": got == want, "!=": got != want, "~": strings.Contains(got, want)}
+	if !holds[operator] {
+		return fmt.Errorf("%s = %s, want %s %s", path, got, operator, want)
+	}
+	return nil
+}
+
+// fieldAt formats the value at path, whose elements are names of fields or methods,
+// keys of maps, indexes of slices, "*" for all indexes, or "len". A function gets
+// the destination 10.9.8.7:80. It returns "nil" if the path leads to nothing.
+func fieldAt(root reflect.Value, path []string) string {
+	v := root
+	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
+		v = v.Elem()
+	}
+	switch {
+	case !v.IsValid():
+		return "nil"
+	case v.Kind() == reflect.Func:
+		return fieldAt(v.Call([]reflect.Value{reflect.ValueOf(netip.MustParseAddrPort("10.9.8.7:80"))})[0], path)
+	case len(path) == 0:
+		return fmt.Sprint(v)
+	}
+	step, rest := path[0], path[1:]
+	i, err := strconv.Atoi(step)
+	switch {
+	case step == "len":
+		return strconv.Itoa(v.Len())
+	case step == "*":
+		var all []string
+		for _, element := range v.Seq2() {
+			all = append(all, fieldAt(element, rest))
+		}
+		return fmt.Sprint(all)
+	case v.Kind() == reflect.Map:
+		return fieldAt(v.MapIndex(reflect.ValueOf(step)), rest)
+	case root.MethodByName(step).IsValid():
+		return fieldAt(root.MethodByName(step).Call(nil)[0], rest)
+	case err != nil:
+		return fieldAt(v.FieldByName(step), rest)
+	case i < v.Len():
+		return fieldAt(v.Index(i), rest)
+	}
+	return "nil"
 }
 
 // randomPortPredicate returns a predicate on the ports below 12, and a function
