@@ -4,9 +4,11 @@ package bench
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -159,5 +161,37 @@ func TestIdleProxiesRunSideBySide(t *testing.T) {
 				t.Errorf("got the sample %+v, want anonymous memory", s)
 			}
 		})
+	}
+}
+
+func TestProxiesHaveTheKeysOfTheirScenario(t *testing.T) {
+	lab, err := NewLab()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]string{
+		"mesh":         "ECDSA RSA",
+		"tls-new":      "ECDSA RSA",
+		"tls-new-p256": "ECDSA ECDSA",
+		"tls-new-rsa":  "RSA RSA",
+	} {
+		scenarios, err := SelectScenarios(name, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var keys []string
+		for _, kind := range []proxyproc.ProxyKind{proxyproc.Waypoint(""), proxyproc.Envoy("")} {
+			leaf, err := x509.ParseCertificate(lab.proxyIdentity(kind, scenarios[0]).Certificate.Certificate[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			if leaf.SignatureAlgorithm != x509.SHA256WithRSA {
+				t.Errorf("%s: the root signs with %v, want RSA like istiod", name, leaf.SignatureAlgorithm)
+			}
+			keys = append(keys, leaf.PublicKeyAlgorithm.String())
+		}
+		if got := strings.Join(keys, " "); got != want {
+			t.Errorf("%s: gowaypoint and Envoy have the keys %s, want %s", name, got, want)
+		}
 	}
 }

@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -13,6 +14,9 @@ import (
 // memoryPollInterval is how often peaks are sampled, because the kernel records
 // no peak of the working set or of anonymous memory.
 const memoryPollInterval = 100 * time.Millisecond
+
+// podMemoryLimit is the default memory limit of a waypoint's pod, in bytes.
+const podMemoryLimit = 1 << 30
 
 // A memoryMeter measures the memory of one proxy.
 type memoryMeter struct {
@@ -38,9 +42,11 @@ func (l *Lab) startProxy(
 			l.BinaryDir = ""
 		}
 	}
-	// With all statistics, Envoy would use more memory than it does in Istio.
-	setup.IstioStats = true
 	m := &memoryMeter{cgroup: setup.Cgroup, hasChildren: setup.PilotAgent != ""}
+	if err := applyPodSettings(kind, &setup); err != nil {
+		m.removeCgroup()
+		return nil, nil, err
+	}
 	proxy, err := kind.Start(ctx, setup)
 	if err != nil {
 		m.removeCgroup()
@@ -60,6 +66,21 @@ func (l *Lab) startProxy(
 		m.removeCgroup()
 	}
 	return proxy, m, nil
+}
+
+// applyPodSettings gives a proxy the settings that affect its cost in a real pod.
+// gowaypoint derives its budgets from the memory limit. Envoy gets no limit, because
+// it would not adapt, and might be killed with 10,000 Services.
+func applyPodSettings(kind proxyproc.ProxyKind, setup *proxyproc.ProxySetup) error {
+	if kind.IsEnvoy {
+		setup.IstioSettings = true
+		return nil
+	}
+	setup.Env = append(setup.Env, fmt.Sprint("GOMEMLIMIT=", podMemoryLimit))
+	if setup.Cgroup == nil {
+		return nil
+	}
+	return setup.Cgroup.SetLimit(podMemoryLimit)
 }
 
 func (m *memoryMeter) removeCgroup() {

@@ -1,6 +1,9 @@
 package bench
 
-import "fmt"
+import (
+	"crypto/x509"
+	"fmt"
+)
 
 // A PerformanceTarget is a limit that one of gowaypoint's benchmark results
 // should stay within. The limits are close to the best published results, so
@@ -165,14 +168,17 @@ func transferTarget(direction, scenarioName string) PerformanceTarget {
 }
 
 // highestCPURatio computes gowaypoint's highest CPU ratio to Envoy among all
-// measured scenarios. Other proxies run other scenarios, so they have no value.
+// measured scenarios in which it has its default key. Other proxies run other
+// scenarios, so they have no value.
 func highestCPURatio(r *Report, proxyName string) (float64, bool) {
 	if proxyName != ProxyWaypoint {
 		return 0, false
 	}
 	highest := 0.0
 	for _, s := range Scenarios() {
-		highest = max(highest, r.printedRatio(s.Name, proxyName, ProxyEnvoy, printedCPU))
+		if s.proxyKey != x509.RSA {
+			highest = max(highest, r.printedRatio(s.Name, proxyName, ProxyEnvoy, printedCPU))
+		}
 	}
 	return highest, highest > 0
 }

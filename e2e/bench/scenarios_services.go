@@ -140,7 +140,7 @@ func (l *Lab) measureManyServices(
 	began := time.Now()
 	proxy, memory, err := l.startProxy(ctx, kind, proxyproc.ProxySetup{
 		Config:       config,
-		Identity:     l.waypointIdentity,
+		Identity:     l.proxyIdentity(kind, scenario),
 		RootPEM:      l.ca.RootPEM,
 		ClientAddr:   l.loopbackAddr(1),
 		CPUs:         l.ProxyCPUs,

@@ -19,8 +19,8 @@ import (
 // A Cgroup is a memory cgroup for one proxy. It measures memory as the
 // kubelet does for a container.
 type Cgroup struct {
-	dir, copyDir           string
-	usageFile, inactiveKey string
+	dir, copyDir                      string
+	usageFile, limitFile, inactiveKey string
 }
 
 // NewCgroup creates a cgroup, which usually requires root. The caller must call
@@ -48,6 +48,7 @@ func NewCgroup(copyDir string) (*Cgroup, error) {
 		path, _, _ := strings.Cut(rest, "\n")
 		parent = filepath.Join("/sys/fs/cgroup/memory", path)
 		c.usageFile = "memory.usage_in_bytes"
+		c.limitFile = "memory.limit_in_bytes"
 		c.inactiveKey = "total_inactive_file"
 	} else {
 		// In version 2, a cgroup that has processes cannot give controllers to
@@ -55,6 +56,7 @@ func NewCgroup(copyDir string) (*Cgroup, error) {
 		_, path, _ := strings.Cut(string(own), "0::")
 		parent = filepath.Join("/sys/fs/cgroup", filepath.Dir(strings.TrimSpace(path)))
 		c.usageFile = "memory.current"
+		c.limitFile = "memory.max"
 		c.inactiveKey = "inactive_file"
 	}
 	if c.dir, err = os.MkdirTemp(parent, "gowaypoint-bench-"); err != nil {
@@ -68,6 +70,11 @@ func NewCgroup(copyDir string) (*Cgroup, error) {
 
 // Dir returns the directory of the cgroup's files.
 func (c *Cgroup) Dir() string { return c.dir }
+
+// SetLimit limits the cgroup's memory to the given number of bytes.
+func (c *Cgroup) SetLimit(bytes int64) error {
+	return os.WriteFile(filepath.Join(c.dir, c.limitFile), strconv.AppendInt(nil, bytes, 10), 0)
+}
 
 // Remove deletes the cgroup. Its process must have exited.
 func (c *Cgroup) Remove() error { return os.Remove(c.dir) }

@@ -36,8 +36,8 @@ type ProxySetup struct {
 	DiscoveryAddress string
 	// Cgroup, if non-nil, is the cgroup in which the proxy runs.
 	Cgroup *Cgroup
-	// IstioStats limits Envoy to the statistics that Istio enables by default.
-	IstioStats bool
+	// IstioSettings gives Envoy the settings of [testmesh.WithIstioSettings].
+	IstioSettings bool
 	// PilotAgent, if set, is the executable that starts Envoy and relays its xDS
 	// stream, as in a pod. It requires Cgroup, and other proxies ignore it.
 	PilotAgent string
@@ -141,8 +141,8 @@ func Envoy(binary string) ProxyKind {
 				return startEnvoyPod(ctx, s, binary)
 			}
 			bootstrap, err := envoyBootstrap(s)
-			if err == nil && s.IstioStats {
-				bootstrap, err = testmesh.WithIstioStats(bootstrap)
+			if err == nil && s.IstioSettings {
+				bootstrap, err = testmesh.WithIstioSettings(bootstrap)
 			}
 			if err != nil {
 				return nil, err

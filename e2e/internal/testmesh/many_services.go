@@ -276,8 +276,8 @@ func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 }
 
 // EnvoyAgentBootstrap is like [EnvoyADSBootstrap] for an Envoy that pilot-agent
-// starts. It reaches the control plane through the agent, and keeps only Istio's
-// default statistics.
+// starts. It reaches the control plane through the agent, and has the settings of
+// [WithIstioSettings].
 func EnvoyAgentBootstrap(adminPort int, id *Identity) ([]byte, error) {
 	socket := jsonObject{"pipe": jsonObject{"path": "./etc/istio/proxy/XDS"}}
 	b := adsBootstrap(grpcClusterAt("control", socket), id)
@@ -288,7 +288,7 @@ func EnvoyAgentBootstrap(adminPort int, id *Identity) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return WithIstioStats(text)
+	return WithIstioSettings(text)
 }
 
 // adsBootstrap returns a bootstrap configuration with the given cluster, which must
@@ -342,9 +342,10 @@ func grpcClusterAt(name string, address jsonObject) jsonObject {
 	}
 }
 
-// WithIstioStats returns the Envoy bootstrap with a filter for statistics like
-// Istio's default. Without it, Envoy keeps about a hundred for each cluster.
-func WithIstioStats(bootstrap []byte) ([]byte, error) {
+// WithIstioSettings returns the Envoy bootstrap with those settings of Istio's own
+// bootstrap that save CPU time or memory. Without them, Envoy keeps about a hundred
+// statistics for each cluster, and buffers up to 1 MiB in each internal connection.
+func WithIstioSettings(bootstrap []byte) ([]byte, error) {
 	var b jsonObject
 	if err := json.Unmarshal(bootstrap, &b); err != nil {
 		return nil, err
@@ -356,6 +357,15 @@ func WithIstioStats(bootstrap []byte) ([]byte, error) {
 	for _, suffix := range []string{"rbac.allowed", "rbac.denied", "shadow_allowed", "shadow_denied"} {
 		patterns = append(patterns, jsonObject{"suffix": suffix})
 	}
-	b["stats_config"] = jsonObject{"stats_matcher": jsonObject{"inclusion_list": jsonObject{"patterns": patterns}}}
+	b["stats_config"] = jsonObject{
+		"use_all_default_tags": false,
+		"stats_matcher":        jsonObject{"inclusion_list": jsonObject{"patterns": patterns}},
+	}
+	b["deferred_stat_options"] = jsonObject{"enable_deferred_creation_stats": true}
+	walkJSONObjects(b["bootstrap_extensions"], func(o jsonObject) {
+		if o["@type"] == typeInternalListener {
+			o["buffer_size_kb"] = 64
+		}
+	})
 	return json.Marshal(b)
 }
