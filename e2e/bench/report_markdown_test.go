@@ -52,11 +52,11 @@ func TestWriteMarkdown(t *testing.T) {
 		"| Scenario | Measurement | gowaypoint | Envoy 1.40 | Ratio | gowaypoint range | Envoy range | Name |",
 		"| Mesh, saturated | CPU per request | 1.0 µs | 2.0 µs | 0.50 | 0.9–1.2 | - | `mesh` |",
 		"| Mesh, saturated | Peak working set | not measured | not measured | - | - | - | `mesh` |",
-		"| Worst for gowaypoint | Working set | 2.0 MB | 1.0 MB | 2.00 | 2.0–2.0 | - | `4x99` |",
+		"| Worst for gowaypoint | Working set | 2.0 MB | 1.0 MB | 2.0 | 2.0–2.0 | - | `4x99` |",
 		"\n## The mesh workload\n",
 		"Its one-minute load average at the start was 0.15.",
 		"Most scenarios ran for 1 round;",
-		"| `4x99` | 9.0 / 100 / 3.0 | 0.090 | 3.00 | 9.0–9.0 | 100,000 / 10,000 / 150,000 | - | 2.0 / 1.0 / 3.0 |",
+		"| `4x99` | 9.0 / 100 / 3.0 | 0.090 | 3.0 | 9.0–9.0 | 100,000 / 10,000 / 150,000 | - | 2.0 / 1.0 / 3.0 |",
 		"| 1.00 / 2.00 / 0.50 | - | 0.50 | - |",
 		"| 3.00 / saturated / 1.50 | - / saturated | saturated | - |",
 		"| `idle-cpu` | 1,200 | - | - | 4.0 |",
@@ -74,6 +74,34 @@ func TestWriteMarkdown(t *testing.T) {
 	}
 	if t.Failed() {
 		t.Log(text)
+	}
+}
+
+func TestSummaryHasNoRatioIfRangesOverlap(t *testing.T) {
+	for _, tt := range []struct {
+		name      string
+		envoy     []float64
+		wantRatio string
+		wantWorst bool
+	}{
+		{"win", []float64{13.1, 20, 21}, "0.60", false},
+		{"overlap above", []float64{12.9, 20, 21}, "overlap", false},
+		{"equal as printed", []float64{13.04, 20, 21}, "overlap", false},
+		{"overlap below", []float64{5, 6, 11.5}, "overlap", false},
+		{"loss", []float64{5, 6, 10.9}, "2.0", true},
+	} {
+		r := &Report{}
+		for i, cpu := range []float64{11, 12, 13} {
+			r.AddSample(newSample(ScenarioEastWest, ProxyWaypoint, cpu, 1, 0))
+			r.AddSample(newSample(ScenarioEastWest, ProxyEnvoy, tt.envoy[i], 1, 0))
+		}
+		summary, _, _ := strings.Cut(render(t, r.WriteMarkdown), "\n## ")
+		if want := " µs | " + tt.wantRatio + " | 11.0–13.0 |"; !strings.Contains(summary, want) {
+			t.Errorf("%s: the summary lacks %q:\n%s", tt.name, want, summary)
+		}
+		if got := strings.Contains(summary, "| Worst for gowaypoint |"); got != tt.wantWorst {
+			t.Errorf("%s: the summary lists a loss: %t, want %t:\n%s", tt.name, got, tt.wantWorst, summary)
+		}
 	}
 }
 
@@ -151,12 +179,22 @@ func TestFormatNumber(t *testing.T) {
 	}
 }
 
+func TestFormatTwoDigits(t *testing.T) {
+	for v, want := range map[float64]string{
+		0.00159: "0.0016", 0.166: "0.17", 0.5: "0.50", 0.996: "1.0", 3.66: "3.7", 9.96: "10", 1234: "1,200",
+	} {
+		if got := formatTwoDigits(v); got != want {
+			t.Errorf("formatTwoDigits(%v) = %q, want %q", v, got, want)
+		}
+	}
+}
+
 func TestReportRoundsNetHTTPRow(t *testing.T) {
 	r := &Report{}
 	r.AddSample(newSample(ScenarioNetHTTP, ProxyWaypoint, 99.96, 1, 0))
 	r.AddSample(newSample(ScenarioNetHTTP, ProxyNetHTTP, 1234.5, 1, 0))
 	text := render(t, r.WriteMarkdown)
-	for _, want := range []string{"uses 12.3 times", "| gowaypoint | 100 | - |", "| net/http | 1,230 | - |"} {
+	for _, want := range []string{"uses 12 times", "| gowaypoint | 100 | - |", "| net/http | 1,230 | - |"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the report lacks %q:\n%s", want, text)
 		}

@@ -13,6 +13,7 @@ const (
 	noValue        = "-"
 	saturatedValue = "saturated"
 	notMeasured    = "not measured"
+	overlapValue   = "overlap"
 )
 
 // A printableMetric is a metric together with the rules for printing it.
@@ -107,7 +108,9 @@ func (r *Report) resultTables() []resultTable {
 			},
 		},
 		{
-			"Transfers over a high-latency link", "",
+			"Transfers over a high-latency link",
+			"The link is simulated, and has no TCP slow start. It therefore shows the whole cost of growing an " +
+				"HTTP/2 window, most of which slow start would hide on a new connection.",
 			func(s *Sample) bool { return s.HighLatencyTransferSeconds > 0 },
 			[]resultColumn{
 				values("Transfer time (s)", transferSeconds, 2),
@@ -192,7 +195,7 @@ func (r *Report) writeNetHTTPTable(b *strings.Builder) {
 		return
 	}
 	fmt.Fprintf(b, "\n### The standard library\n\nA minimal HBONE proxy on `net/http`, without telemetry, "+
-		"uses %.1f times the CPU of gowaypoint in `%s`.\n\n", factor, name)
+		"uses %s times the CPU of gowaypoint in `%s`.\n\n", formatTwoDigits(factor), name)
 	b.WriteString("| Proxy | CPU per request (µs) | CPU range (µs) |\n|---|--:|--:|\n")
 	for _, proxy := range []string{ProxyWaypoint, ProxyNetHTTP} {
 		writeTableRow(b, displayName(proxy), r.formatMedian(name, proxy, printedCPU),
@@ -249,15 +252,26 @@ func (r *Report) formatMedian(scenarioName, proxyName string, q printableMetric)
 // formatRange formats the lowest and the highest value of q over the rounds, if
 // there were several.
 func (r *Report) formatRange(scenarioName, proxyName string, q printableMetric) string {
-	var values []float64
-	for _, s := range r.samplesOf(scenarioName, proxyName) {
-		values = append(values, q.valueFromSample(s))
-	}
-	if len(values) < 2 || slices.Max(values) == 0 ||
+	lowest, highest := r.printedRange(scenarioName, proxyName, q)
+	if r.RoundCount(scenarioName, proxyName) < 2 || highest == 0 ||
 		(q.hideIfProxyOverloaded && r.wasProxyOverloaded(scenarioName, proxyName)) {
 		return noValue
 	}
-	return q.format(slices.Min(values)) + "–" + q.format(slices.Max(values))
+	return q.format(lowest) + "–" + q.format(highest)
+}
+
+// printedRange returns the lowest and the highest value of q over the rounds,
+// rounded as the report prints them. Both are 0 if there were no rounds.
+func (r *Report) printedRange(scenarioName, proxyName string, q printableMetric) (lowest, highest float64) {
+	var values []float64
+	for _, s := range r.samplesOf(scenarioName, proxyName) {
+		v, _ := q.round(q.valueFromSample(s))
+		values = append(values, v)
+	}
+	if len(values) == 0 {
+		return 0, 0
+	}
+	return slices.Min(values), slices.Max(values)
 }
 
 // printedMedian returns the median of q, rounded as the report prints it.
@@ -281,10 +295,18 @@ func (r *Report) formatRatio(scenarioName, otherProxy string, q printableMetric)
 	case q.hideIfProxyOverloaded &&
 		(r.wasProxyOverloaded(scenarioName, ProxyWaypoint) || r.wasProxyOverloaded(scenarioName, otherProxy)):
 		return saturatedValue
-	case v < 0.2: // two decimals would be too coarse
-		return formatNumber(v, 3)
 	}
-	return formatNumber(v, 2)
+	return formatTwoDigits(v)
+}
+
+// formatTwoDigits formats v, which must be positive, with two significant digits.
+func formatTwoDigits(v float64) string {
+	// Rounding can change the exponent, as for 0.996. Parsing cannot fail.
+	scientific := strconv.FormatFloat(v, 'e', 1, 64)
+	rounded, _ := strconv.ParseFloat(scientific, 64)
+	_, exponentText, _ := strings.Cut(scientific, "e")
+	exponent, _ := strconv.Atoi(exponentText)
+	return formatNumber(rounded, max(1-exponent, 0))
 }
 
 // reportedProxies returns the names of the measured proxies in the order in

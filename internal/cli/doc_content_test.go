@@ -28,6 +28,9 @@ func TestReadmeMatchesBenchmarks(t *testing.T) {
 		if !strings.Contains(headlines, "\n"+row) {
 			t.Errorf("README.md has a row that the first table of BENCHMARKS.md lacks:\n%s", row)
 		}
+		if strings.Contains(headlines, "\n"+row+" overlap |") {
+			t.Errorf("README.md has a row whose ranges overlap in BENCHMARKS.md:\n%s", row)
+		}
 	}
 }
 
