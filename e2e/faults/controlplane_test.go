@@ -48,12 +48,10 @@ const keepaliveDetectionTime = 40 * time.Second
 const certRenewalTime = 4 * time.Second
 
 // shortLivedCertOptions configures a waypoint whose certificates expire within
-// seconds. It uses ECDSA keys, which are cheap to generate.
+// seconds.
 var shortLivedCertOptions = meshOptions{
 	useCA: true,
-	env: []string{
-		"SECRET_TTL=" + (5 * certRenewalTime).String(), "SECRET_GRACE_PERIOD_RATIO=0.8", "ECC_SIGNATURE_ALGORITHM=ECDSA",
-	},
+	env:   []string{"SECRET_TTL=" + (5 * certRenewalTime).String(), "SECRET_GRACE_PERIOD_RATIO=0.8"},
 }
 
 // runConfigPushScenario injects a fault into the connection to istiod while

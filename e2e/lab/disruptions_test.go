@@ -4,6 +4,8 @@ package lab
 
 import (
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"fmt"
 	"maps"
 	"net/http"
@@ -248,6 +250,9 @@ spec:
 		// istiod backdates to allow for clock skew.
 		if life := leaf.NotAfter.Sub(leaf.NotBefore); life > ttl+5*time.Minute {
 			t.Fatalf("the certificate is valid for %v, want about %v", life, ttl)
+		}
+		if key, ok := leaf.PublicKey.(*ecdsa.PublicKey); !ok || key.Curve != elliptic.P256() {
+			t.Fatalf("the certificate has an %v key, want ECDSA P-256 by default", leaf.PublicKeyAlgorithm)
 		}
 		if left := time.Until(leaf.NotAfter); left <= 0 {
 			t.Errorf("the certificate expired %v ago, want a valid one", -left)

@@ -211,7 +211,7 @@ kind: ProxyConfig
 metadata: {name: short-lived, namespace: istio-system}
 spec:
   selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: istio-eastwestgateway}}
-  environmentVariables: {SECRET_TTL: 30s, ECC_SIGNATURE_ALGORITHM: ECDSA} # RSA keys take too long on a busy machine
+  environmentVariables: {SECRET_TTL: 30s}
 `
 	testutil.NoError(t, m.West.Apply(t.Context(), shortLived))
 	// istiod reads a ProxyConfig only when it renders the Gateway.
