@@ -1,7 +1,6 @@
 package lint
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -139,13 +138,6 @@ func (l *linter) checkPathNormalized(v lintedPolicyValue) bool {
 		return false
 	}
 	normal, _, ok := pathnorm.Normalize(literal, l.pathNormalization)
-	// The wildcard may complete a last segment that starts with dots.
-	if strings.HasSuffix(v.value, "*") {
-		if cut := strings.LastIndexByte(literal, '/'); strings.Trim(literal[cut:], "/.") == "" {
-			normal, _, ok = pathnorm.Normalize(literal[:cut+1], l.pathNormalization)
-			literal = literal[:cut+1]
-		}
-	}
 	if ok && normal == literal {
 		return false
 	}
@@ -288,7 +280,7 @@ func equivalentPathSpellings(p string) []equivalentURLPath {
 }
 
 // checkPathBypass reports path spellings that bypass the paths of a DENY rule
-// or the notPaths of an ALLOW rule.
+// or the notPaths of an ALLOW rule. It does not check suffixes, such as *.php.
 func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	list, field := t.Values, t.FieldPath
 	if p.isAllow() {
@@ -313,9 +305,6 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 		literal := strings.NewReplacer("{*}", "x", "{**}", "x", "*", "x").Replace(strings.TrimSuffix(v, "*"))
 		if !strings.HasPrefix(literal, "/") || literal == "/" {
 			continue
-		}
-		if strings.HasPrefix(v, "*") {
-			literal = "/" + literal
 		}
 		r, err := newPathRequest(literal, l.pathNormalization)
 		if err != nil || matcher.Match(r) == p.isAllow() || (p.isAllow() && l.anyRuleMatches(p, r)) {
@@ -364,12 +353,7 @@ func (l *linter) anyRuleMatches(p *lintedPolicy, r *authz.Request) bool {
 	})
 }
 
-var errEmptyPath = errors.New("no path")
-
 func newPathRequest(path string, mode pathnorm.Options) (*authz.Request, error) {
-	if path == "" {
-		return nil, errEmptyPath
-	}
 	return (&query.Query{Method: "GET", Path: path}).ToAuthzRequest(mode)
 }
 
