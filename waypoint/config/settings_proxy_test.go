@@ -123,7 +123,8 @@ func (p *settingsProxy) push(res Resources) error {
 	added, removed := c.EDSChanges()
 	got := slices.Sorted(slices.Values(slices.Concat(c.EDSNames(), removed)))
 	if want := slices.Sorted(slices.Values(slices.Concat(subscribed, added))); !slices.Equal(got, want) {
-		errs = append(errs, fmt.Errorf("EDSChanges() = %v, %v, from %v to %v", added, removed, subscribed, c.EDSNames()))
+		errs = append(errs, fmt.Errorf("EDSChanges() = %v, %v, from %v to %v",
+			added, removed, subscribed, c.EDSNames()))
 	}
 	for name, cluster := range config.Clusters {
 		if cluster != p.previous.Clusters[name] && !slices.Contains(c.RecompiledClusterNames(), name) {
