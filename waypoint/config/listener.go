@@ -323,6 +323,8 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 		if ch.hasFilterChainMatch {
 			matched++
 		}
+	}
+	for _, ch := range c.result.chains {
 		if ch.tls != nil {
 			errs = append(errs,
 				fmt.Errorf("filter_chains %q: TLS termination inside a tunnel is not supported", ch.name))
