@@ -89,7 +89,9 @@ func (co *compilation) holdRoutes(ch *compiledChain) {
 	if !canSelectVersionEarly(h, kept.runtimeChain.HTTP, invalid) {
 		if err := co.holdAll(ch, hold); err != nil {
 			ch.routeErr = cannotHoldError(ch.routeErr, err)
+			return
 		}
+		ch.dropNotesAbout(invalid)
 		return
 	}
 	hold.routes = &routeHold{version: kept.version.detached(), keys: map[routeKey]bool{}}
