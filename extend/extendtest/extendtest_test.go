@@ -182,8 +182,8 @@ type panickingWriter struct{ http.ResponseWriter }
 func (*panickingWriter) WriteHeader(int) { panic("oh") }
 
 type tenantConfig struct {
-	Header string
-	Least  int
+	Header string `json:"header"`
+	Least  int    `json:"least"`
 }
 
 func (c tenantConfig) Validate() error {
