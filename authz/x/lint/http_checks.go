@@ -15,7 +15,7 @@ import (
 
 // regexpSyntaxPattern matches character sequences that are typical of regular
 // expressions and rarely occur in paths.
-var regexpSyntaxPattern = lazyregexp.New(`\.\*|\.\+|^\^|\$$|\[\^|\[[^]]*-[^]]*\]|\\[dwbs.]|\(.*\||\)\?`)
+var regexpSyntaxPattern = lazyregexp.New(`\.\*|\.\+|^\^|\$$|\[[^]]*-[^]]*\]|\\[dwbs.]|\(.*\||\)\?`)
 
 // pathVariablePattern matches a variable path segment as routers and OpenAPI
 // write it, such as /{id} or /:id.

@@ -247,11 +247,11 @@ func TestVerdictsOnValues(t *testing.T) {
 func TestFixesKeepMeaning(t *testing.T) {
 	t.Parallel()
 	for mistake, want := range map[string]string{
-		`paths: ["/api(/.*)?"]`:        "replace with /api and /api/*",
-		`paths: ["/users/[^/]+/cart"]`: "replace with /users/{*}/cart",
-		`paths: ["/users/[^/]+/.*"]`:   "replace with /users/{*}/{**}",
-		`paths: ["/users/[0-9]+"]`:     "", // {*} would match more
-		`paths: [".*/cart"]`:           "",
+		`paths: ["/api(/.*)?"]`:         "replace with /api and /api/*",
+		`paths: ["^/users/[^/]+/cart"]`: "replace with /users/{*}/cart",
+		`paths: ["/users/[^/]+/.*"]`:    "replace with /users/{*}/{**}",
+		`paths: ["/users/[0-9]+"]`:      "", // {*} would match more
+		`paths: [".*/cart"]`:            "",
 	} {
 		findings := lintManifest(t, "p.yaml", shopPolicy("p", onService+"rules: [{to: [{operation: {"+mistake+"}}]}]"))
 		if len(findings) != 1 || findings[0].Fix != want {
