@@ -206,6 +206,8 @@ func fieldAt(root reflect.Value, path []string) string {
 		return fieldAt(v.MapIndex(reflect.ValueOf(step)), rest)
 	case root.MethodByName(step).IsValid():
 		return fieldAt(root.MethodByName(step).Call(nil)[0], rest)
+	case err != nil && !v.FieldByName(step).IsValid():
+		panic(fmt.Sprintf("%s has no field or method %s", v.Type(), step))
 	case err != nil:
 		return fieldAt(v.FieldByName(step), rest)
 	case i < v.Len():

@@ -52,19 +52,21 @@ func (t *transportSocket) sendsProxyProtocolHeader() bool {
 	})
 }
 
+// isRawBufferByName reports whether ts selects plaintext by its name, which Envoy
+// looks up if a socket has no configuration.
+func isRawBufferByName(ts *corev3.TransportSocket) bool {
+	name := ts.GetName()
+	return ts.GetTypedConfig() == nil && (name == "envoy.transport_sockets.raw_buffer" || name == "raw_buffer")
+}
+
 // compileSocket compiles the upstream transport socket ts. A nil ts means
 // plaintext.
 func (d *anyDecoder) compileSocket(ts *corev3.TransportSocket) *transportSocket {
 	t := &transportSocket{}
-	if ts == nil {
+	if ts == nil || isRawBufferByName(ts) {
 		return t
 	}
 	if ts.GetTypedConfig() == nil {
-		// Envoy looks up a socket without a configuration by its name.
-		switch ts.GetName() {
-		case "envoy.transport_sockets.raw_buffer", "raw_buffer":
-			return t
-		}
 		t.configErr = fmt.Errorf("transport_socket %q has no typed_config", ts.GetName())
 		return t
 	}
@@ -100,7 +102,7 @@ func (d *anyDecoder) compileSocket(ts *corev3.TransportSocket) *transportSocket 
 // its TLS context and the secrets that it needs. The context is nil for
 // plaintext.
 func (d *anyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []SecretRef, error) {
-	if ts == nil {
+	if ts == nil || isRawBufferByName(ts) {
 		return nil, nil, nil
 	}
 	e, err := d.unpack(ts.GetTypedConfig())
