@@ -314,7 +314,7 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			"POD_NAME=" + w.Name + "-demo", "POD_NAMESPACE=" + w.Namespace, "INSTANCE_IP=" + d.waypointPodIP.String(),
 			"SERVICE_ACCOUNT=" + w.Name,
 			"TRUST_DOMAIN=" + manifests.TrustDomain, "CA_ADDR=" + d.controlPlane.Addr(),
-			"ISTIO_META_CLUSTER_ID=Kubernetes", "ECC_SIGNATURE_ALGORITHM=ECDSA",
+			"ISTIO_META_CLUSTER_ID=Kubernetes",
 			fmt.Sprintf("PROXY_CONFIG={\"discoveryAddress\":%q,\"terminationDrainDuration\":\"0.1s\"}",
 				d.controlPlane.Addr()),
 		},

@@ -58,6 +58,32 @@ func TestFixtures(t *testing.T) {
 	})
 }
 
+func TestKeySettings(t *testing.T) {
+	const (
+		pod  = "POD_NAME=wp-1 POD_NAMESPACE=app INSTANCE_IP=10.0.0.9 WAYPOINT_ALLOW_NO_GATEWAY_NAME=true "
+		p256 = "{ECDSA:true UseCurveP384:false RSABits:2048}"
+		p384 = "{ECDSA:true UseCurveP384:true RSABits:2048}"
+	)
+	for env, want := range map[string][]string{
+		"":                           {p256},
+		"ECC_CURVE=P384":             {p384},
+		"ECC_CURVE=P521":             {p256, "warning: env ECC_CURVE=P521"},
+		"WORKLOAD_RSA_KEY_SIZE=3072": {"{ECDSA:false UseCurveP384:false RSABits:3072}"},
+		"WORKLOAD_RSA_KEY_SIZE=2048 ECC_SIGNATURE_ALGORITHM=ECDSA": {p256},
+	} {
+		got := loadAndFormatBootstrap(t, Options{
+			RootDir: t.TempDir(),
+			Args:    []string{"waypoint", "--domain=app.svc.cluster.local"},
+			Env:     strings.Fields(pod + env),
+		})
+		for _, part := range want {
+			if !strings.Contains(got, part) {
+				t.Errorf("with %q, the settings lack %q:\n%s", env, part, got)
+			}
+		}
+	}
+}
+
 func loadAndFormatBootstrap(t *testing.T, o Options) string {
 	b, err := Load(o)
 	if err != nil {
