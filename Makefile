@@ -20,8 +20,10 @@ else ifneq ($(filter-out help clean,$(MAKECMDGOALS)),)
 GOTOOLCHAIN := $(or $(GOTOOLCHAIN),$(AVAILABLE_GO))
 endif
 export GOTOOLCHAIN
-ifneq ($(and $(filter image release,$(MAKECMDGOALS)),$(filter-out $(PINNED_GO),$(GOTOOLCHAIN))),)
+ifneq ($(filter image release,$(MAKECMDGOALS)),)
+ifneq ($(GOTOOLCHAIN),$(PINNED_GO))
 $(error images and releases require $(PINNED_GO), for its security fixes: omit GOTOOLCHAIN=$(GOTOOLCHAIN))
+endif
 endif
 # Without cgo, the build needs no C compiler and the binary is static.
 export CGO_ENABLED := 0
