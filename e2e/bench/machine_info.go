@@ -20,6 +20,7 @@ type Machine struct {
 	ProxyCPUs         []int     `json:"proxy_cpus"`
 	LoadGeneratorCPUs []int     `json:"load_cpus"`
 	Kernel            string    `json:"kernel"`
+	CgroupVersion     int       `json:"cgroup"` // of the memory controller
 	GoVersion         string    `json:"go"`
 	EnvoyVersion      string    `json:"envoy"`
 	HAProxyVersion    string    `json:"haproxy,omitempty"`
@@ -46,6 +47,10 @@ func DescribeCurrentMachine() Machine {
 		}
 	}
 	m.Kernel = strings.TrimSpace(read("/proc/sys/kernel/osrelease"))
+	m.CgroupVersion = 2
+	if strings.Contains(read("/proc/self/cgroup"), ":memory:") {
+		m.CgroupVersion = 1
+	}
 	m.LoadAverage, _, _ = strings.Cut(read("/proc/loadavg"), " ")
 	return m
 }

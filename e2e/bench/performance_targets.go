@@ -58,7 +58,7 @@ func PerformanceTargets() []PerformanceTarget {
 		newLatencyTarget("P99.9 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p999Millis),
 		newLatencyTarget("P99.9 latency with updates, two CPUs", ScenarioDisturbedTwoCPUs, p999Millis),
 		{
-			Description:     "CPU in the scenario with the highest ratio",
+			Description:     "CPU in the scenario with the highest ratio, with the default key",
 			ScenarioNames:   []string{ScenarioMeshRate},
 			Unit:            UnitRatio,
 			Limit:           0.9,

@@ -159,7 +159,7 @@ func (r *Report) formatHeadlineRatio(scenarioName string, q printableMetric) str
 
 func (r *Report) writeMethodologySection(b *strings.Builder) {
 	m := r.Machine
-	software := fmt.Sprintf("Linux %s, %s, Envoy %s", m.Kernel, m.GoVersion, m.EnvoyVersion)
+	software := fmt.Sprintf("Linux %s with cgroup v%d, %s, Envoy %s", m.Kernel, m.CgroupVersion, m.GoVersion, m.EnvoyVersion)
 	if m.HAProxyVersion != "" {
 		software += ", HAProxy " + m.HAProxyVersion
 	}
@@ -187,14 +187,15 @@ also exclude pilot-agent, which gowaypoint does not need, except in `+"`idle-pod
 relays its xDS stream and its metrics.
 
 The keys are the defaults of a real mesh: RSA-2048 for the root and for Envoy, and ECDSA P-256 for gowaypoint and for
-the clients and pods, as in ztunnel. Keys affect only handshakes. `+"`tls-new-p256` and `tls-new-rsa`"+` give both proxies
-the same kind of key. These other settings differ from those of a real pod:
+the clients and pods, as in ztunnel. Keys affect only handshakes, which `+"`tls-new`"+` measures. Its two variants give
+both proxies the same kind of key. In all three, every connection has the same client certificate, whose chain
+gowaypoint verifies only once. These other settings differ from those of a real pod:
 
 - gowaypoint has a pod's default memory limit of 1 GiB, to which it adapts. Envoy has no limit.
 - Neither proxy calls a CA, and the xDS stream has no TLS. In a pod, gowaypoint pays for both, as pilot-agent does for
   Envoy, so configuration updates cost somewhat more.
-- A pod has a quota of two CPUs and two threads. Here, a proxy has one thread for each of its CPUs, and no quota.
-- With cgroup v2, gowaypoint also monitors its socket buffers. It does not on a machine with cgroup v1.
+- A pod has a quota of two CPUs, and runs two worker threads. Here, a proxy has one for each of its CPUs, and no quota.
+- Most nodes have cgroup v2. With v1, the working set excludes socket buffers, and gowaypoint does not monitor them.
 
 HAProxy terminates the client's mTLS connection, opens another one to the backend, and copies the bytes without
 parsing them. It uses TLS 1.3 with AES-128-GCM, like the other proxies, and cannot replace a waypoint. The floor is a

@@ -299,7 +299,7 @@ func (r *Report) formatRatio(scenarioName, otherProxy string, q printableMetric)
 	return formatTwoDigits(v)
 }
 
-// formatTwoDigits formats v, which must be positive, with two significant digits.
+// formatTwoDigits formats v with two significant digits.
 func formatTwoDigits(v float64) string {
 	// Rounding can change the exponent, as for 0.996. Parsing cannot fail.
 	scientific := strconv.FormatFloat(v, 'e', 1, 64)

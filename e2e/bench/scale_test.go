@@ -46,7 +46,7 @@ func TestBenchmarkCostsAreParsedAndQuadraticGrowthFails(t *testing.T) {
 	if err := r.WriteMarkdown(&b); err != nil {
 		t.Fatal(err)
 	}
-	if want := "| 10,000 endpoints: a pick | 40 ns | 50 ns | 5.05 µs | 10.00 |\n"; !strings.Contains(b.String(), want) {
+	if want := "| 10,000 endpoints: a pick | 40 ns | 50 ns | 5.05 µs | 10 |\n"; !strings.Contains(b.String(), want) {
 		t.Errorf("output does not contain %q:\n%s", want, b.String())
 	}
 	if strings.Contains(b.String(), "%!") {
