@@ -230,8 +230,8 @@ spec:
 func (m *mesh) testIngressAndSidecars(t *testing.T) {
 	testutil.NoError(t, m.East.Apply(t.Context(), readManifest(t, "mixed.yaml")))
 	t.Cleanup(func() {
-		run(t, m.East, "kubectl delete -n shop httproute/edge serviceentry/edge destinationrule/edge "+
-			"service/stock deployment/stock && kubectl delete -n edge gateway edge")
+		run(t, m.East, "kubectl delete -n shop httproute/edge service/stock deployment/stock && "+
+			"kubectl delete -n edge gateway edge")
 	})
 	readyPod(t, m.East, "edge", "gateway.networking.k8s.io/gateway-name=edge")
 	sidecar := podClient(t, m.East, "shop", "app=stock")
@@ -263,12 +263,15 @@ func (m *mesh) testIngressAndSidecars(t *testing.T) {
 	waypoint := waypointIn(m.East)
 	waypoint.expectSeries(t, "istio_requests_total", `source_workload="edge-istio"`, `source_cluster="east"`)
 
-	// Envoy also accepts the waypoint's default key as the server of ISTIO_MUTUAL.
-	m.front.expect(t, request{url: "http://240.240.9.1/hello", host: "edge.example"}, "200 east", "200 west")
-
 	receives(m.front, request{url: stock + "/hello"}, "X-Forwarded-Client-Cert: ", "ns/shop/sa/waypoint\r\n")
 	receives(m.front, request{url: stock + ":81/hello", h2: true}, "version: stock", "GET /hello HTTP/2.0")
 	waypoint.expectSeries(t, "istio_requests_total", `destination_workload="stock"`)
 	// As Istio documents, a sidecar does not use the destination's waypoint.
 	receives(sidecar, request{url: m.get(80).url, host: "cart.shop", method: http.MethodPost}, "version: east")
+
+	// Envoy also accepts the waypoint's default key as the server of ISTIO_MUTUAL.
+	// Only the gateway leads from stock to cart, whose route adds the header.
+	testutil.NoError(t, m.East.Apply(t.Context(), readManifest(t, "mutual.yaml")))
+	t.Cleanup(func() { run(t, m.East, "kubectl delete -n shop virtualservice/mutual destinationrule/mutual") })
+	receives(m.front, request{url: stock + "/hello"}, "X-Hop: ")
 }

@@ -1,5 +1,4 @@
-# An Envoy ingress gateway, and a pod with a sidecar behind the waypoint. The
-# waypoint also calls the gateway with ISTIO_MUTUAL, like an egress gateway.
+# An Envoy ingress gateway, and a pod with a sidecar behind the waypoint.
 apiVersion: v1
 kind: Namespace
 metadata: {name: edge}
@@ -16,24 +15,6 @@ spec:
     protocol: HTTPS
     tls: {mode: Terminate, options: {gateway.istio.io/tls-terminate-mode: ISTIO_MUTUAL}}
     allowedRoutes: {namespaces: {from: All}}
----
-apiVersion: networking.istio.io/v1
-kind: ServiceEntry
-metadata: {name: edge, namespace: shop, labels: {istio.io/use-waypoint: waypoint}}
-spec:
-  hosts: [edge.example]
-  addresses: [240.240.9.1]
-  ports: [{name: http, number: 80, protocol: HTTP, targetPort: 8443}]
-  resolution: DNS
-  endpoints: [{address: edge-istio.edge.svc.cluster.local}]
-  subjectAltNames: [spiffe://cluster.local/ns/edge/sa/edge-istio]
----
-apiVersion: networking.istio.io/v1
-kind: DestinationRule
-metadata: {name: edge, namespace: shop}
-spec:
-  host: edge.example
-  trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
