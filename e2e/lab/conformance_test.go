@@ -13,13 +13,14 @@ import (
 )
 
 // conformanceUserYAML returns the Roles of the guide, bound to the user "auditor".
-func conformanceUserYAML(t *testing.T) string {
+func conformanceUserYAML(t *testing.T, istioNamespace string) string {
 	block := docManifestPattern.FindStringSubmatch(testutil.ReadFile(t, "../../docs/guides/verify-policy-enforcement.md"))
 	if block == nil {
 		t.Fatal("the guide has no Roles")
 	}
 	text := strings.ReplaceAll(block[1], "namespace: shop", "namespace: "+testNamespace)
-	for _, namespace := range []string{testNamespace, "istio-system"} {
+	text = strings.ReplaceAll(text, "namespace: istio-system", "namespace: "+istioNamespace)
+	for _, namespace := range []string{testNamespace, istioNamespace} {
 		text += fmt.Sprintf(`---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -48,7 +49,7 @@ spec: {targetRefs: [{group: "", kind: Service, name: stray}]}
 // cluster: with the guide's Roles, kubectl, port forwarding, and service account
 // certificates that istiod signs.
 func (mt *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
-	mt.applyManifestsWithCleanup(ctx, t, conformanceUserYAML(t))
+	mt.applyManifestsWithCleanup(ctx, t, conformanceUserYAML(t, mt.istioNamespace))
 	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
 	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodPost, http.StatusForbidden)
 	const command = "waypoint conformance -n " + testNamespace + " --kubectl kubectl,--as,auditor"
