@@ -1,9 +1,6 @@
 package bench
 
-import (
-	"crypto/x509"
-	"fmt"
-)
+import "fmt"
 
 // A PerformanceTarget is a limit that one of gowaypoint's benchmark results
 // should stay within. The limits are close to the best published results, so
@@ -58,7 +55,7 @@ func PerformanceTargets() []PerformanceTarget {
 		newLatencyTarget("P99.9 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p999Millis),
 		newLatencyTarget("P99.9 latency with updates, two CPUs", ScenarioDisturbedTwoCPUs, p999Millis),
 		{
-			Description:     "CPU in the scenario with the highest ratio, with the default key",
+			Description:     "CPU in the scenario with the highest ratio, with default keys",
 			ScenarioNames:   []string{ScenarioMeshRate},
 			Unit:            UnitRatio,
 			Limit:           0.9,
@@ -168,7 +165,8 @@ func transferTarget(direction, scenarioName string) PerformanceTarget {
 }
 
 // highestCPURatio computes gowaypoint's highest CPU ratio to Envoy among all
-// measured scenarios in which it has its default key. Other proxies run other
+// measured scenarios in which both have their default keys. With equal keys, a
+// handshake mostly compares their TLS libraries. Other proxies run other
 // scenarios, so they have no value.
 func highestCPURatio(r *Report, proxyName string) (float64, bool) {
 	if proxyName != ProxyWaypoint {
@@ -176,7 +174,7 @@ func highestCPURatio(r *Report, proxyName string) (float64, bool) {
 	}
 	highest := 0.0
 	for _, s := range Scenarios() {
-		if s.proxyKey != x509.RSA {
+		if s.proxyKey == defaultKey {
 			highest = max(highest, r.printedRatio(s.Name, proxyName, ProxyEnvoy, printedCPU))
 		}
 	}

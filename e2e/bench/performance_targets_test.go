@@ -41,3 +41,19 @@ func TestTargetsAgreeWithRows(t *testing.T) {
 		}
 	}
 }
+
+func TestHighestCPURatioUsesDefaultKeys(t *testing.T) {
+	r := &Report{}
+	for scenario, cpu := range map[string]float64{
+		ScenarioMeshRate: 40,
+		"tls-new":        50,
+		"tls-new-p256":   99,
+		"tls-new-rsa":    140,
+	} {
+		r.Samples = append(r.Samples, newSample(scenario, ProxyWaypoint, cpu, 0, 0))
+		r.Samples = append(r.Samples, newSample(scenario, ProxyEnvoy, 100, 0, 0))
+	}
+	if got, ok := highestCPURatio(r, ProxyWaypoint); !ok || got != 0.5 {
+		t.Errorf("highestCPURatio = %v, %t; want 0.5, true", got, ok)
+	}
+}
