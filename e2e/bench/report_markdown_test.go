@@ -183,8 +183,8 @@ func TestFormatTwoDigits(t *testing.T) {
 	for v, want := range map[float64]string{
 		0.00159: "0.0016", 0.166: "0.17", 0.5: "0.50", 0.996: "1.0", 3.66: "3.7", 9.96: "10", 1234: "1,200",
 	} {
-		if got := formatTwoDigits(v); got != want {
-			t.Errorf("formatTwoDigits(%v) = %q, want %q", v, got, want)
+		if got := FormatTwoDigits(v); got != want {
+			t.Errorf("FormatTwoDigits(%v) = %q, want %q", v, got, want)
 		}
 	}
 }

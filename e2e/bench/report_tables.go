@@ -195,7 +195,7 @@ func (r *Report) writeNetHTTPTable(b *strings.Builder) {
 		return
 	}
 	fmt.Fprintf(b, "\n### The standard library\n\nA minimal HBONE proxy on `net/http`, without telemetry, "+
-		"uses %s times the CPU of gowaypoint in `%s`.\n\n", formatTwoDigits(factor), name)
+		"uses %s times the CPU of gowaypoint in `%s`.\n\n", FormatTwoDigits(factor), name)
 	b.WriteString("| Proxy | CPU per request (µs) | CPU range (µs) |\n|---|--:|--:|\n")
 	for _, proxy := range []string{ProxyWaypoint, ProxyNetHTTP} {
 		writeTableRow(b, displayName(proxy), r.formatMedian(name, proxy, printedCPU),
@@ -296,11 +296,12 @@ func (r *Report) formatRatio(scenarioName, otherProxy string, q printableMetric)
 		(r.wasProxyOverloaded(scenarioName, ProxyWaypoint) || r.wasProxyOverloaded(scenarioName, otherProxy)):
 		return saturatedValue
 	}
-	return formatTwoDigits(v)
+	return FormatTwoDigits(v)
 }
 
-// formatTwoDigits formats v with two significant digits.
-func formatTwoDigits(v float64) string {
+// FormatTwoDigits formats v with two significant digits, as in "0.48", "2.0" or
+// "1,600".
+func FormatTwoDigits(v float64) string {
 	// Rounding can change the exponent, as for 0.996. Parsing cannot fail.
 	scientific := strconv.FormatFloat(v, 'e', 1, 64)
 	rounded, _ := strconv.ParseFloat(scientific, 64)

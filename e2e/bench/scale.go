@@ -206,6 +206,6 @@ varies by that much. The other rows show the lowest result.
 `, maxGrowthFactor, growthRounds, memoryToleranceMB)
 	for _, g := range r.ScalabilityResults {
 		writeTableRow(b, formatThousands(g.InputSizes[2])+" "+g.Description, g.formatCost(0), g.formatCost(1),
-			g.formatCost(2), formatTwoDigits(g.GrowthRelativeToLinear()))
+			g.formatCost(2), FormatTwoDigits(g.GrowthRelativeToLinear()))
 	}
 }

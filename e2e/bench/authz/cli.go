@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/e2e/bench"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
@@ -244,7 +245,7 @@ func (r *Report) subcommandTable() (string, error) {
 		}
 		last := r.SubcommandRuns[CLIBenchmarkPolicyCounts[1]][c.Name]
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", c.Name, formatSeconds(took[0]), formatSeconds(took[1]),
-			formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakResidentBytes), "B/op"))
+			bench.FormatTwoDigits(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakResidentBytes), "B/op"))
 	}
 	return b.String(), nil
 }

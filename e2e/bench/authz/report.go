@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -192,7 +191,7 @@ request with and without RBAC, and the difference. A number in parentheses is th
 				fmt.Fprint(&b, " not measurable |")
 				continue
 			}
-			fmt.Fprintf(&b, " %s (%s ×) |", formatSeconds(of(n)), formatRatio(of(n)/ours(n)))
+			fmt.Fprintf(&b, " %s (%s ×) |", formatSeconds(of(n)), bench.FormatTwoDigits(of(n)/ours(n)))
 		}
 		b.WriteByte('\n')
 	}
@@ -237,13 +236,6 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 
 func engineBenchmarkName(engine string, n int) string {
 	return fmt.Sprintf("Engines/engine=%s/policies=%d", engine, n)
-}
-
-// formatRatio formats ratio with two significant digits.
-func formatRatio(ratio float64) string {
-	// Parsing cannot fail, and only serves to avoid an exponent.
-	rounded, _ := strconv.ParseFloat(strconv.FormatFloat(ratio, 'g', 2, 64), 64)
-	return strconv.FormatFloat(rounded, 'f', -1, 64)
 }
 
 // envoyCPUSecondsPerRequest returns Envoy's median CPU time per request with n

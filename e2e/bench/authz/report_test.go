@@ -70,12 +70,12 @@ func TestReport(t *testing.T) {
 	for _, line := range []string{
 		"| Envoy, without RBAC | 50 µs | 50 µs | 50 µs |\n",
 		"| Envoy | 49 µs | 151 µs | 4.00 ms |\n", // the median of the rounds
-		"| Envoy, RBAC only | not measurable | 101 µs (1000 ×) | 3.95 ms (39000 ×) |\n",
+		"| Envoy, RBAC only | not measurable | 101 µs (1,000 ×) | 3.95 ms (39,000 ×) |\n",
 		"| cedar-go | 1 µs (10 ×) | 1 µs (9.9 ×) | 1 µs (9.8 ×) |\n",
-		"| gowaypoint | 100 ns (1 ×) | 101 ns (1 ×) | 102 ns (1 ×) |\n",
+		"| gowaypoint | 100 ns (1.0 ×) | 101 ns (1.0 ×) | 102 ns (1.0 ×) |\n",
 		"| Time to compile 10,000 policies | < 1 s | 500.00 ms | met |\n",
 		"| Memory retained by 10,000 policies | < 200 MB | 100 MB | met |\n",
-		"| check | 500.00 ms | 3.00 s | 6 | 300 MB |\n",
+		"| check | 500.00 ms | 3.00 s | 6.0 | 300 MB |\n",
 		"| `waypoint authz diff` with 20,000 policies | < 8s | 4.00 s | met |\n",
 	} {
 		if !strings.Contains(text.String(), line) {
