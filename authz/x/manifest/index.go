@@ -22,10 +22,11 @@ type manifestLookupTables struct {
 	workloadsByLabel   map[labelKey][]int
 	servicesBySelector map[labelKey][]int
 	gatewayIndexByName map[string]int
+	gateways           map[string][]int // by namespace
 	authentications    map[string][]int // by namespace
 	targetsGateways    bool
-	targeted           []istio.Object        // from targetRefs, in policy order
-	getCachedWaypoints func() []istio.Object // memoizes Set.findWaypoints
+	targeted           []istio.Object       // from targetRefs, in policy order
+	getCachedWaypoints func() waypointIndex // memoizes Set.indexWaypoints
 }
 
 // A labelKey identifies a label name and value within a namespace.
@@ -96,9 +97,14 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 		for i := len(s.Mesh.Gateways) - 1; i >= 0; i-- {
 			x.gatewayIndexByName[s.Mesh.Gateways[i].Namespace+"/"+s.Mesh.Gateways[i].Name] = i
 		}
+		x.gateways = map[string][]int{}
+		for i := range s.Mesh.Gateways {
+			namespace := s.Mesh.Gateways[i].Namespace
+			x.gateways[namespace] = append(x.gateways[namespace], i)
+		}
 		x.workloadsByLabel = map[labelKey][]int{}
 		x.servicesBySelector = map[labelKey][]int{}
-		x.getCachedWaypoints = sync.OnceValue(s.findWaypoints)
+		x.getCachedWaypoints = sync.OnceValue(s.indexWaypoints)
 		enter := func(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string, i int) {
 			for name, value := range labels {
 				key := labelKey{namespace, name, value}
@@ -115,6 +121,36 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 		}
 	})
 	return x
+}
+
+// A waypointIndex groups waypoints by the namespaces that may use them.
+type waypointIndex struct {
+	all    []istio.Object
+	local  map[string][]int // those that accept only their own namespace
+	shared []int            // all others
+}
+
+func (s *Set) indexWaypoints() waypointIndex {
+	x := waypointIndex{all: s.findWaypoints(), local: map[string][]int{}}
+	for i, w := range x.all {
+		if allowed, known := s.resources.allowedRoutes[w]; known && allowed.IsLocal() {
+			x.local[w.Namespace] = append(x.local[w.Namespace], i)
+		} else {
+			x.shared = append(x.shared, i)
+		}
+	}
+	return x
+}
+
+// candidates returns the waypoints that may accept namespace, in input order.
+func (x waypointIndex) candidates(namespace string) []istio.Object {
+	indexes := slices.Concat(x.local[namespace], x.shared)
+	slices.Sort(indexes)
+	var out []istio.Object
+	for _, i := range indexes {
+		out = append(out, x.all[i])
+	}
+	return out
 }
 
 // Service returns the Service or ServiceEntry o, or nil if it is not in the input.
@@ -145,6 +181,15 @@ func (s *Set) GatewayByName(namespace, name string) *istio.Gateway {
 		return &s.Mesh.Gateways[i]
 	}
 	return nil
+}
+
+// Gateways returns the Gateways in namespace.
+func (s *Set) Gateways(namespace string) []*istio.Gateway {
+	var out []*istio.Gateway
+	for _, i := range s.lazyLookupTables().gateways[namespace] {
+		out = append(out, &s.Mesh.Gateways[i])
+	}
+	return out
 }
 
 // AnyPolicyTargetsGateway reports whether any policy has a Gateway in its

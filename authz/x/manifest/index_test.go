@@ -33,3 +33,46 @@ func TestWorkloadsWithLabelsUsesIndex(t *testing.T) {
 		}
 	}
 }
+
+// TestWaypointsForUsesIndex verifies that shared and local waypoints are returned in
+// input order, without scanning the local waypoints of other namespaces.
+func TestWaypointsForUsesIndex(t *testing.T) {
+	var text strings.Builder
+	add := func(namespace, name, allowed string) {
+		fmt.Fprintf(&text, `---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: %s, namespace: %s}
+spec:
+  gatewayClassName: istio-waypoint
+  listeners: [{name: mesh, port: 15008, protocol: HBONE, allowedRoutes: {namespaces: {%s}}}]
+`, name, namespace, allowed)
+	}
+	add("infra", "all", "from: All")
+	for i := range 100 {
+		add(fmt.Sprint("team-", i), "default", "")
+		add(fmt.Sprint("team-", i), "same", "from: Same")
+	}
+	add("infra", "selector", "from: Selector, selector: {matchLabels: {tier: web}}")
+	text.WriteString("---\napiVersion: v1\nkind: Namespace\nmetadata: {name: team-1, labels: {tier: web}}\n")
+	text.WriteString("---\napiVersion: v1\nkind: Namespace\nmetadata: {name: team-2}\n")
+	set, err := Read([]SourceFile{{Name: "gateways.yaml", Data: []byte(text.String())}}, Options{})
+	testutil.NoError(t, err)
+
+	for namespace, want := range map[string]string{
+		"team-1": "infra/all team-1/default team-1/same infra/selector",
+		"team-2": "infra/all team-2/default team-2/same",
+		"other":  "infra/all infra/selector", // its labels are unknown
+	} {
+		var names []string
+		for _, w := range set.WaypointsFor(namespace, "service") {
+			names = append(names, w.Namespace+"/"+w.Name)
+		}
+		if got := strings.Join(names, " "); got != want {
+			t.Errorf("WaypointsFor(%q) = %q, want %q", namespace, got, want)
+		}
+		if n := len(set.lazyLookupTables().getCachedWaypoints().candidates(namespace)); n > 4 {
+			t.Errorf("%s has %d candidates, want at most 4", namespace, n)
+		}
+	}
+}

@@ -25,6 +25,9 @@ func (a AllowedRoutes) Allows(gatewayNamespace, namespace string, labels map[str
 	return gatewayNamespace == namespace
 }
 
+// IsLocal reports whether a allows only the Gateway's own namespace.
+func (a AllowedRoutes) IsLocal() bool { return a.From != "All" && a.From != "Selector" }
+
 // A LabelSelector is a Kubernetes label selector.
 type LabelSelector struct {
 	MatchLabels      map[string]string

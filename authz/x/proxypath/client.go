@@ -112,9 +112,8 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 		}
 		return []client{c}
 	}
-	for i := range set.Mesh.Gateways {
-		g := &set.Mesh.Gateways[i]
-		if g.Namespace == pod.Namespace && !g.IsWaypoint() && manifest.GatewayAccount(g) == pod.ServiceAccount {
+	for _, g := range set.Gateways(pod.Namespace) {
+		if !g.IsWaypoint() && manifest.GatewayAccount(g) == pod.ServiceAccount {
 			return gateway("Gateway "+g.Namespace+"/"+g.Name, g.Namespace+"/"+g.Name)
 		}
 	}
