@@ -65,7 +65,8 @@ func (l *editLedger) isOpen(g gap) bool {
 
 // describe returns the line of the report for g.
 func (l *editLedger) describe(g gap) string {
-	message := lint.EscapeControlChars(g.message)
+	// An error may list its choices on indented lines.
+	message := lint.EscapeControlChars(strings.ReplaceAll(g.message, "\n  ", " "))
 	switch {
 	case g.subject == "":
 		return message

@@ -439,3 +439,15 @@ func TestCIGuidePassesLabels(t *testing.T) {
 		}
 	}
 }
+
+func TestUncomparedTargetListsWaypointsOnOneLine(t *testing.T) {
+	waypoints := allowYAML("w1", gatewayRef("w1"), "namespaces: [web]") +
+		allowYAML("w2", gatewayRef("w2"), "namespaces: [web]")
+	before := filesFromManifests(waypoints + allowYAML("cart", serviceRef("cart"), "namespaces: [web]"))
+	after := filesFromManifests(waypoints + allowYAML("cart", serviceRef("cart"), "namespaces: [app]"))
+	report, code := diffTrees(t, before, after)
+	const want = "choose one with --waypoint: shop/w1 shop/w2; to accept this edit"
+	if code != exitError || !strings.Contains(report, want) {
+		t.Errorf("exit code %d, want %d and %q in the report:\n%s", code, exitError, want, report)
+	}
+}
