@@ -220,6 +220,35 @@ func TestCallersShareAPendingDial(t *testing.T) {
 	})
 }
 
+// A lateContext has a deadline, but has not been canceled for it yet.
+type lateContext struct {
+	context.Context //nolint:containedctx // it is a context
+	deadline        time.Time
+}
+
+func (c lateContext) Deadline() (time.Time, bool) { return c.deadline, true }
+
+// TestDialerTimeoutDoesNotFailOtherCallers verifies that a caller with time left dials
+// again, even if the first dial's socket timed out before its context did.
+func TestDialerTimeoutDoesNotFailOtherCallers(t *testing.T) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
+		dial, count := f.newSlowDialFunc(1)
+		first := make(chan error)
+		go func() {
+			ctx := lateContext{context.Background(), time.Now().Add(time.Second)}
+			_, _, err := f.manager.hboneConnPool.openStream(ctx, "k", dial, poolConfig{}, nil)
+			first <- err
+		}()
+		synctest.Wait()
+		if _, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}, nil); err != nil {
+			f.t.Errorf("the second caller got %v, want a stream", err)
+		}
+		if err := <-first; err == nil || count() != 2 {
+			f.t.Errorf("the first caller got %v, with %d dials in total; want an error and 2 dials", err, count())
+		}
+	})
+}
+
 // TestPoolClosesWhileConnecting verifies that a connection whose dial completes
 // after the pool was closed is closed too.
 func TestPoolClosesWhileConnecting(t *testing.T) {
