@@ -509,3 +509,17 @@ func TestConnectErrorReportsFailedStep(t *testing.T) {
 		t.Errorf(`AcquireStream() error = %v, want a ConnectError in the step "dial %v"`, err, addr)
 	}
 }
+
+// TestDialErrorAtDeadlineIsTimeout covers a socket that times out before its context does.
+func TestDialErrorAtDeadlineIsTimeout(t *testing.T) {
+	for timeLeft, want := range map[time.Duration]bool{0: true, time.Second: false} {
+		runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+			f.rejectTunnels = true
+			ctx := lateContext{context.Background(), time.Now().Add(timeLeft)}
+			_, err := h.dialOnce(ctx, dialParams{})
+			if ce, ok := errors.AsType[*ConnectError](err); !ok || ce.TimedOut != want {
+				f.t.Errorf("error with %v left = %#v, want a ConnectError with TimedOut = %v", timeLeft, err, want)
+			}
+		})
+	}
+}
