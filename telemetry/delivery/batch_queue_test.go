@@ -100,11 +100,11 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 						batches = append(batches, len(batch))
 						return nil
 					})
-				for i := range 850 {
+				for range 850 {
 					q.Put(c.text)
-					if i == 99 {
-						synctest.Wait() // the first batch is being sent
-					}
+					// Let the sender take the first batch as soon as it is full.
+					// Otherwise, its size would depend on the scheduler.
+					synctest.Wait()
 				}
 				q.Stop(context.WithoutCancel(t.Context()))
 				got := snapshotCounts(&counts)
