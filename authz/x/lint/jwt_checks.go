@@ -98,7 +98,7 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 	if l.isZtunnelOnly(&as, &e) {
 		l.reportAuthn(ra, findingid.L7AtZtunnel, "spec.selector",
 			"tokens are not verified: the selected pods are in ambient mode, where ztunnel cannot read tokens and waypoints ignore selectors",
-			"target the Service or its waypoint in targetRefs")
+			"Target the Service or its waypoint in targetRefs. "+findingid.TargetRefsCaution)
 		return true
 	}
 	for _, t := range e.Traps {

@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/findingid"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
@@ -107,8 +108,8 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 			return []client{bypassing, c}
 		}
 		if !set.IngressUsesWaypoint(called) {
-			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service with %s: true",
-				identity, description, mesh.LabelIngressUseWaypoint)
+			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service with %s: true. %s",
+				identity, description, mesh.LabelIngressUseWaypoint, findingid.EnrollmentCaution)
 		}
 		return []client{c}
 	}

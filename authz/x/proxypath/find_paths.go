@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
 // A pathFinder holds the state of one call to [FindPossiblePaths].
@@ -352,8 +353,8 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	if svc != nil && f.Waypoint == "" {
 		if reason := f.noWaypointReason(svc); reason != "" {
 			if named {
-				f.addNote("%s %s, so policies that target it are not enforced; check the istio.io/use-waypoint label on it or its Namespace",
-					manifest.ObjectName(o), reason)
+				f.addNote("%s %s, so policies that target it are not enforced; check the istio.io/use-waypoint label on it or its Namespace. %s",
+					manifest.ObjectName(o), reason, findingid.EnrollmentCaution)
 			} else if svc.Waypoint != nil || f.manifests.RejectingWaypoint(o) != nil {
 				f.addNote("%s %s, so its traffic goes directly to the pods", manifest.ObjectName(o), reason)
 			}
