@@ -200,7 +200,7 @@ func TestInvalidEditKeepsRunningExtension(t *testing.T) {
 			"Wasm configuration": plugin("plugin.wasm", "refuse"),
 			"unknown Go filter":  plugin(mark+"s", "{}"),
 		}
-		if policy == wasmv3.FailurePolicy_FAIL_OPEN { // see TestUnusableModuleFailsClosed
+		if policy == wasmv3.FailurePolicy_FAIL_OPEN { // see TestOnlyMissingModuleFailsClosed
 			mistakes["missing module"] = plugin("plugni.wasm", "one")
 			mistakes["invalid module"] = plugin("wat/xds.wat", "one")
 		}
@@ -248,7 +248,7 @@ func TestInvalidEditKeepsRunningExtension(t *testing.T) {
 	}
 }
 
-func TestUnusableModuleFailsClosed(t *testing.T) {
+func TestOnlyMissingModuleFailsClosed(t *testing.T) {
 	plugin := func(module string) proto.Message {
 		return pluginFilter(module, "one", wasmv3.FailurePolicy_FAIL_CLOSED)
 	}
@@ -258,12 +258,17 @@ func TestUnusableModuleFailsClosed(t *testing.T) {
 	} {
 		t.Run(source, func(t *testing.T) {
 			m := startEditedMesh(t, func(m editedMesh) { set(m, plugin("plugin.wasm")) })
-			for _, module := range []string{"plugni.wasm", "wat/xds.wat"} {
+			for module, reason := range map[string]string{"wat/xds.wat": "WebAssembly", "wat": "is a directory"} {
 				set(m, plugin(module))
-				m.await("/hello", "500")
-				set(m, plugin("plugin.wasm"))
-				m.await("/hello", "200 one")
+				m.awaitStale(reason, "a new pod would fail closed")
+				if got := m.get("/hello"); got != "200 one" {
+					t.Errorf("after an update to %s, got %q, want the previous version", module, got)
+				}
 			}
+			set(m, plugin("plugni.wasm"))
+			m.await("/hello", "500")
+			set(m, plugin("plugin.wasm"))
+			m.await("/hello", "200 one")
 		})
 	}
 }

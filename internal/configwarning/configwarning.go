@@ -41,6 +41,11 @@ const (
 	FilterDisabled = ": disabled" // ends the warning
 )
 
+// RestartFreesMemory ends the reason for a plugin update that does not fit into
+// memory beside the running version. Unlike other holds, a restart can end this one.
+const RestartFreesMemory = "alternatively, restart the waypoint to free the running version's memory, " +
+	"unless other plugins need it"
+
 // IsMistake reports whether Envoy rejects the setting that a warning is about. The
 // sweep in e2e/fake compares the result with Envoy's, but only for the values that
 // it generates.

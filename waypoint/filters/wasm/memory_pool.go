@@ -8,6 +8,7 @@ import (
 
 	"github.com/tetratelabs/wazero/experimental"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/meter"
 )
 
@@ -25,6 +26,11 @@ const instanceOverheadBytes = 256 << 10
 // measured with plugins written in Rust and Go.
 func estimateCompileMemory(length int, size meter.ModuleSize) (peak, retained int64) {
 	return 16*size.CodeBytes + 4*int64(length), 8*size.CodeBytes + int64(length)
+}
+
+// estimateInstanceMemory estimates the memory of a new instance of a module.
+func estimateInstanceMemory(size meter.ModuleSize) int64 {
+	return size.InitialMemoryBytes + size.MaxTableBytes + instanceOverheadBytes
 }
 
 // A memoryBudget limits the long-lived memory of all Wasm plugins: compiled
@@ -72,6 +78,19 @@ func (e *memoryError) Error() string {
 	return fmt.Sprintf("not enough memory: %s needs about %d MiB, "+
 		"but only %d MiB of the %d MiB memory limit are available to Wasm plugins; raise the waypoint's memory limit",
 		e.allocationPurpose, (e.neededBytes+1<<20-1)>>20, max(e.availableBytes, 0)>>20, e.limitBytes>>20)
+}
+
+// markIfFitsAlone wraps err in a [*filter.MemoryInUseError] if it reports a lack of
+// memory, although an unused budget has room to compile a module of the given length
+// and size and to start an instance. It returns other errors unchanged.
+func (b *memoryBudget) markIfFitsAlone(err error, length int, size meter.ModuleSize) error {
+	peak, retained := estimateCompileMemory(length, size)
+	limit := b.processMemoryLimit()
+	fitsAlone := peak <= limit/4*3 && retained+estimateInstanceMemory(size) <= limit/2
+	if isOutOfMemory(err) && fitsAlone {
+		return &filter.MemoryInUseError{Err: err}
+	}
+	return err
 }
 
 // reserve counts n more bytes against the memory limit for Wasm plugins. extra
@@ -160,7 +179,7 @@ func newLinearMemory(pool *memoryBudget, size meter.ModuleSize) (*linearMemory, 
 	m := &linearMemory{
 		pool:          pool,
 		initialBytes:  size.InitialMemoryBytes,
-		reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverheadBytes,
+		reservedBytes: estimateInstanceMemory(size),
 	}
 	if err := pool.reserve("an instance of the plugin", m.reservedBytes, 0); err != nil {
 		return nil, err
