@@ -42,6 +42,26 @@ spec:
   rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]}]
 `
 
+func hintPolicy(name, spec string) string {
+	return fmt.Sprintf("---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"+
+		"metadata: {name: %s, namespace: shop}\nspec: {%s}\n", name, spec)
+}
+
+// requireHint fails the test unless lint reports rule for file, with a hint that
+// contains every one of the phrases.
+func requireHint(t *testing.T, file, rule string, phrases ...string) {
+	t.Helper()
+	out, _ := runForStdout(t, "lint", file, "-o", "json")
+	var findings []lint.Finding
+	testutil.NoError(t, json.Unmarshal([]byte(out), &findings))
+	for _, phrase := range phrases {
+		hasHint := func(f lint.Finding) bool { return f.RuleID == rule && strings.Contains(f.Hint, phrase) }
+		if !slices.ContainsFunc(findings, hasHint) {
+			t.Fatalf("findings = %v, want %s with the hint %q", findings, rule, phrase)
+		}
+	}
+}
+
 // TestHintsDoNotWidenAccess follows each hint that suggests a policy or a rule in
 // order to restrict access. A case has the words of the hint that it follows, so a
 // new hint needs a new edit. The hints of waypoint-denied, gateways-too,
@@ -49,10 +69,7 @@ spec:
 // denies too much, report needless denials, and are meant to allow requests.
 func TestHintsDoNotWidenAccess(t *testing.T) {
 	t.Parallel()
-	policy := func(name, spec string) string {
-		return fmt.Sprintf("---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"+
-			"metadata: {name: %s, namespace: shop}\nspec: {%s}\n", name, spec)
-	}
+	policy := hintPolicy
 	const (
 		service  = `targetRefs: [{kind: Service, group: "", name: cart}], `
 		pods     = `selector: {matchLabels: {app: cart}}, `
@@ -178,13 +195,7 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 			testutil.WriteFile(t, before, hintMesh+c.kept+c.removed)
 			testutil.WriteFile(t, after, hintMesh+c.kept+c.added)
 
-			out, _ := runForStdout(t, "lint", before, "-o", "json")
-			var findings []lint.Finding
-			testutil.NoError(t, json.Unmarshal([]byte(out), &findings))
-			hasHint := func(f lint.Finding) bool { return f.RuleID == c.rule && strings.Contains(f.Hint, c.hint) }
-			if !slices.ContainsFunc(findings, hasHint) {
-				t.Fatalf("findings = %v, want the hint %q", findings, c.hint)
-			}
+			requireHint(t, before, c.rule, c.hint)
 
 			out, code := runForStdout(t, "diff", before, after)
 			if code != 1 || !strings.Contains(out, "proved") {
@@ -196,5 +207,135 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestHintsAboutWaypointsDoNotWidenAccess follows the hints that give a Service a
+// waypoint or replace a selector. In each case, a POST from the namespace web is
+// denied. The edit alone allows it, and the edit with the hint's caution does not.
+func TestHintsAboutWaypointsDoNotWidenAccess(t *testing.T) {
+	t.Parallel()
+	const (
+		service = `targetRefs: [{kind: Service, group: "", name: cart}], `
+		gateway = `targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}], `
+		pods    = `selector: {matchLabels: {app: cart}}, `
+
+		denyDelete = `action: DENY, rules: [{to: [{operation: {methods: [DELETE], ports: ["80"]}}]}]`
+		denyPost   = `action: DENY, rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [POST], ports: ["80"]}}]}]`
+		allowGet   = `rules: [{to: [{operation: {methods: [GET]}}]}]`
+		fromShop   = `rules: [{from: [{source: {namespaces: [shop]}}]}]`
+
+		copyFirst     = "first copy their policies' rules about clients"
+		useDeny       = "Beside another ALLOW policy, write them as DENY rules"
+		waypointFirst = "A waypoint must exist first"
+	)
+	enrolled, _, _ := strings.Cut(hintMesh, "---\napiVersion: security.istio.io")
+	unlabeled := strings.Replace(enrolled, "use-waypoint: waypoint", "use-waypoint: none", 1)
+	misspelled := strings.Replace(enrolled, "use-waypoint: waypoint", "use-waypoint: waypont", 1)
+	forWorkloads := strings.Replace(enrolled, "name: waypoint, ", "name: waypoint, labels: {istio.io/waypoint-for: workload}, ", 1)
+	own := hintPolicy("own", pods+fromShop)
+	copied := hintPolicy("copied", service+fromShop)
+	noDelete := own + hintPolicy("p", service+denyDelete)
+	noDeleteAtGateway := own + hintPolicy("p", gateway+denyDelete)
+	onlyPost := own + hintPolicy("p", service+`rules: [{to: [{operation: {methods: [POST]}}]}]`)
+
+	for _, c := range []struct {
+		rule, caution string
+		before        string
+		// careless ignores the caution, and careful follows it.
+		careless, careful string
+	}{
+		{
+			rule:     "target-without-waypoint",
+			caution:  copyFirst,
+			before:   unlabeled + noDelete,
+			careless: enrolled + noDelete,
+			careful:  enrolled + noDelete + copied,
+		},
+		{
+			rule:     "target-without-waypoint",
+			caution:  useDeny,
+			before:   unlabeled + onlyPost,
+			careless: enrolled + onlyPost + copied,
+			careful:  enrolled + onlyPost + hintPolicy("copied", service+"action: DENY, rules: [{from: [{source: {notNamespaces: [shop]}}]}]"),
+		},
+		{
+			rule:     "waypoint-unused",
+			caution:  copyFirst,
+			before:   unlabeled + noDeleteAtGateway,
+			careless: enrolled + noDeleteAtGateway,
+			careful:  enrolled + noDeleteAtGateway + copied,
+		},
+		{
+			rule:     "waypoint-missing",
+			caution:  copyFirst,
+			before:   misspelled + noDelete,
+			careless: enrolled + noDelete,
+			careful:  enrolled + noDelete + copied,
+		},
+		{
+			rule:     "waypoint-for",
+			caution:  copyFirst,
+			before:   forWorkloads + noDelete,
+			careless: enrolled + noDelete,
+			careful:  enrolled + noDelete + copied,
+		},
+		{
+			rule:     "l7-at-ztunnel",
+			caution:  waypointFirst,
+			before:   unlabeled + hintPolicy("p", pods+denyPost),
+			careless: unlabeled + hintPolicy("p", service+denyPost),
+			careful:  enrolled + hintPolicy("p", service+denyPost),
+		},
+		{
+			rule:     "l7-at-ztunnel",
+			caution:  waypointFirst,
+			before:   unlabeled + hintPolicy("p", pods+allowGet),
+			careless: unlabeled + hintPolicy("p", service+allowGet),
+			careful:  enrolled + hintPolicy("p", service+allowGet),
+		},
+		{
+			rule:     "l7-at-ztunnel",
+			caution:  copyFirst,
+			before:   unlabeled + own + hintPolicy("p", pods+denyDelete),
+			careless: enrolled + noDelete,
+			careful:  enrolled + noDelete + copied,
+		},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			file := filepath.Join(t.TempDir(), "mesh.yaml")
+			check := func(name, mesh, client, want string) {
+				t.Helper()
+				testutil.WriteFile(t, file, mesh)
+				out, _ := runForStdout(t, "check", "-f", file, "--for", "Service/shop/cart", "--method", "POST",
+					"--path", "/", "--source", "cluster.local/ns/"+client)
+				// Files cannot prove that a Gateway is missing.
+				if !strings.HasPrefix(out, want) && !strings.Contains(out, "does not exist: "+want) {
+					t.Errorf("%s: the decision for %s is not %s:\n%s", name, client, want, out)
+				}
+			}
+			check("before the edit", c.before, "web/sa/front", "DENY")
+			requireHint(t, file, c.rule, c.caution)
+			check("without the caution", c.careless, "web/sa/front", "ALLOW")
+			check("with the caution", c.careful, "web/sa/front", "DENY")
+			if strings.Contains(c.before, own) {
+				check("with the caution", c.careful, "shop/sa/admin", "ALLOW")
+			}
+		})
+	}
+}
+
+func TestLintSaysHowToAcceptWarning(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "mesh.yaml")
+	warned := hintPolicy("p", `targetRefs: [{kind: Service, group: "", name: cart}], rules: [{to: [{operation: {notMethods: [DELETE]}}]}]`)
+	accepted := strings.Replace(warned, "name: p,", "name: p, annotations: {"+lint.DisableAnnotation+": only-exceptions},", 1)
+	// The exit code is also the number of lines that name the annotation.
+	for want, policy := range []string{accepted, warned} {
+		testutil.WriteFile(t, file, policy)
+		out, code := runForStdout(t, "lint", file)
+		if n := strings.Count(out, lint.DisableAnnotation); code != want || n != want {
+			t.Errorf("lint exited with %d and named the annotation %d times, want %d for both:\n%s", code, n, want, out)
+		}
 	}
 }
