@@ -40,6 +40,11 @@ var jsonFieldNames = map[logField][]string{
 		"responsecode", "status", "statuscode", "code", "httpstatuscode", "responsestatus", "httpresponsestatuscode",
 		"httprequeststatus",
 	},
+	fieldGRPCStatus: {
+		"grpcstatus", "grpcstatusnumber", "grpcstatuscode", "grpcresponsestatus", "responsegrpcstatus", "grpccode",
+		"rpcgrpcstatuscode",
+	},
+	fieldUpstreamHost:        {"upstreamhost"},
 	fieldResponseCodeDetails: {"responsecodedetails", "details", "connectionterminationdetails", "closed"},
 }
 

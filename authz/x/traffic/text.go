@@ -29,8 +29,15 @@ const (
 	fieldUserAgent
 	fieldCluster
 	fieldStatus
+	fieldGRPCStatus
+	fieldUpstreamHost
 	fieldResponseCodeDetails
 )
+
+// isOptional reports whether a format can still be read if f is ignored.
+func (f logField) isOptional() bool {
+	return f == fieldOther || f == fieldGRPCStatus || f == fieldUpstreamHost
+}
 
 // IstioFormat is Istio's default text access log format (EnvoyTextLogFormat in
 // pkg/config/mesh). EnvoyFormat is Envoy's default.
@@ -97,9 +104,12 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 		}
 		field := fieldForOperator(name, argument)
 		if literal == "" && len(f.fields) > 0 {
-			if before := f.fields[len(f.fields)-1]; field != fieldPath &&
-				// A path is delimited by its leading slash.
-				(field != fieldOther || before != fieldOther) {
+			switch before := &f.fields[len(f.fields)-1]; {
+			case field == fieldPath: // it is delimited by its leading slash
+			case field.isOptional() && before.isOptional():
+				field = fieldOther
+				*before = fieldOther
+			default:
 				return nil, fmt.Errorf("cannot parse logs in this format: there is no separator between %s and the previous operator", text[m[0]:m[1]])
 			}
 			f.needsRegexpParsing = true
@@ -147,6 +157,8 @@ func fieldForOperator(name, argument string) logField {
 			"request.url_path":                    fieldPath,
 			"request.host":                        fieldHost,
 			"response.code":                       fieldStatus,
+			"response.grpc_status":                fieldGRPCStatus,
+			"response.code_details":               fieldResponseCodeDetails,
 			"connection.uri_san_peer_certificate": fieldIdentity,
 			"xds.cluster_name":                    fieldCluster,
 		}[argument]
@@ -158,6 +170,14 @@ func fieldForOperator(name, argument string) logField {
 		return fieldProtocol
 	case "RESPONSE_CODE":
 		return fieldStatus
+	case "GRPC_STATUS", "GRPC_STATUS_NUMBER":
+		return fieldGRPCStatus
+	case "RESP", "RESPONSE_HEADER", "TRAILER", "RESPONSE_TRAILER":
+		if argument == "grpc-status" {
+			return fieldGRPCStatus
+		}
+	case "UPSTREAM_HOST":
+		return fieldUpstreamHost
 	case "RESPONSE_CODE_DETAILS", "CONNECTION_TERMINATION_DETAILS":
 		return fieldResponseCodeDetails
 	case "UPSTREAM_CLUSTER", "UPSTREAM_CLUSTER_RAW", "ROUTE_NAME", "FILTER_CHAIN_NAME":

@@ -35,7 +35,8 @@ func fieldValueRegexp(field logField, name string) string {
 		return `\d+|-`
 	case fieldProtocol:
 		return `HTTP/[0-9.]+|-`
-	case fieldDirectRemoteAddr, fieldRemoteAddr, fieldLocalAddr, fieldCluster, fieldResponseCodeDetails:
+	case fieldDirectRemoteAddr, fieldRemoteAddr, fieldLocalAddr, fieldCluster, fieldResponseCodeDetails,
+		fieldGRPCStatus, fieldUpstreamHost:
 	case fieldUserAgent, fieldOther:
 		if multiWordLogOperatorRegexp().MatchString(name) {
 			return nonGreedyAnyTextRegexp

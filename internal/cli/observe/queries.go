@@ -45,7 +45,7 @@ func (h *CallHistory) queries(selector string) []rangeQuery {
 	for _, metric := range []string{requestsMetric, tcpOpenedMetric, tcpClosedMetric} {
 		for _, matchers := range []string{atWaypoint, atPod} {
 			all = append(all, rangeQuery{
-				increase(callLabels+", response_code, response_flags", series(metric, matchers)),
+				increase(callLabels+", response_code, response_flags, grpc_response_status", series(metric, matchers)),
 				func(s *model.SampleStream) { h.addCall(metric, s) },
 			})
 		}

@@ -126,11 +126,12 @@ func TestCheck(t *testing.T) {
 		toEntry = " destination_service=a.example destination_workload=unknown"
 		entry   = "---\n{apiVersion: networking.istio.io/v1, kind: ServiceEntry, metadata: {name: e, namespace: shop}, " +
 			"spec: {hosts: [a.example], ports: [{number: 80, name: http, protocol: HTTP}]}}\n"
-		toFar      = " destination_service=far.other.svc.cluster.local destination_service_namespace=other destination_workload=far destination_workload_namespace=other"
-		podAddress = " destination_service=unknown destination_service_namespace=unknown"
-		plaintext  = " source_principal=unknown connection_security_policy=unknown source_workload=old source_workload_namespace=web"
-		refused    = " response_code=403 destination_workload=unknown"
-		nightly    = "---\n{apiVersion: batch/v1, kind: CronJob, metadata: {name: job, namespace: web}, spec: {schedule: '0 3 * * *', " +
+		toFar       = " destination_service=far.other.svc.cluster.local destination_service_namespace=other destination_workload=far destination_workload_namespace=other"
+		podAddress  = " destination_service=unknown destination_service_namespace=unknown"
+		plaintext   = " source_principal=unknown connection_security_policy=unknown source_workload=old source_workload_namespace=web"
+		refused     = " response_code=403 destination_workload=unknown"
+		refusedGRPC = " grpc_response_status=7 destination_workload=unknown"
+		nightly     = "---\n{apiVersion: batch/v1, kind: CronJob, metadata: {name: job, namespace: web}, spec: {schedule: '0 3 * * *', " +
 			"jobTemplate: {spec: {template: {spec: {serviceAccountName: job, containers: [{name: a}]}}}}}}\n"
 		strict  = "---\n{apiVersion: security.istio.io/v1, kind: PeerAuthentication, metadata: {name: a, namespace: shop}, spec: {mtls: {mode: STRICT}}}\n"
 		ingress = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: ingress, namespace: shop}, " +
@@ -168,6 +169,7 @@ func TestCheck(t *testing.T) {
 		{name: "known caller", input: byClient, series: standard, want: "cart READY 1"},
 		{name: "unknown caller", input: byClient, series: with(standard, "http"+batch), want: "cart NOT YET 1 denied", text: "sa/batch would be denied"},
 		{name: "caller that is denied today", input: byClient, series: with(standard, "http"+batch+refused), want: "cart READY 1"},
+		{name: "gRPC caller that is denied today", input: byClient, series: with(standard, "http"+batch+refusedGRPC), want: "cart READY 1"},
 		{name: "new caller", input: byClient, series: list{"scrape", "http @15-19"}, want: "cart NOT YET 1 new-caller"},
 		{name: "caller from the start of the stable period", input: byClient, series: list{"scrape", "http @14-19"}, want: "cart READY 1"},
 		{name: "young Prometheus", input: byClient, series: list{"scrape @16-19", "http @16-19"}, want: "cart CANNOT TELL 1 gap"},
@@ -198,6 +200,8 @@ func TestCheck(t *testing.T) {
 		{name: "policy that is not in the input", input: byClient, series: with(standard, "http"+refused), want: "cart CANNOT TELL 1 other-policies"},
 		{name: "the same long ago", input: byClient, series: with(standard, "http @0-5"+refused), want: "cart READY 1"},
 		{name: "the application's 403", input: byClient, series: with(standard, "http response_code=403"), want: "cart READY 1"},
+		{name: "gRPC policy that is not in the input", input: byClient, series: with(standard, "http"+refusedGRPC), want: "cart CANNOT TELL 1 other-policies"},
+		{name: "the application's PERMISSION_DENIED", input: byClient, series: with(standard, "http grpc_response_status=7"), want: "cart READY 1"},
 		{name: "allowed port", input: dryRun(onCart + onPort("80")), series: standard, want: "cart READY 1"},
 		{name: "one of two ports", input: dryRun(onCart + onPort("80")), ports: ", {name: http-2, port: 81}", series: standard, want: "cart CANNOT TELL 0 undecided"},
 		{name: "port label", input: dryRun(onCart + onPort("80")), ports: ", {name: http-2, port: 81}", series: list{"scrape", "http destination_port=80"}, want: "cart READY 1"},
