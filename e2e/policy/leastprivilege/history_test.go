@@ -136,12 +136,12 @@ func TestGuideCommandsWorkOnMetricHistory(t *testing.T) {
 			tt.code)
 	}
 
-	e.assertExitCodeAndOutput(ready, 1, "READY        Service/shop/cart (allowed callers: 3)",
+	e.assertExitCodeAndOutput(ready, 1, "READY        Service/shop/cart (callers seen: 3)",
 		"READY        ServiceEntry/shop/payments",
 		"NOT YET      Service/shop/orders", "sa/newcomer first called within the last 1w",
 		"NOT YET      Service/shop/stock",
 		"calls from web/client without an identity to the pods' own addresses would be denied",
-		"No policy applies to Service/shop/idle.")
+		"Service/shop/idle stays open to every client")
 	payments := ready + " --for ServiceEntry/shop/payments"
 	e.assertExitCodeAndOutput(payments, 0)
 	e.assertExitCodeAndOutput(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL",

@@ -102,7 +102,7 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
 	e.writeFile("policies/shop.yaml", forWaypoint)
 	testutil.Eventually(t, "READY", func() error {
-		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
+		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (callers seen: 2)")
 	})
 	e.assertExitCodeAndOutput(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m",
 		"Prometheus has no metrics")
@@ -120,7 +120,7 @@ spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], ru
 	testutil.Eventually(t, "READY with a rule on paths", func() error {
 		callEcho(t, m, "curl")
 		callEcho(t, m, "sleep")
-		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
+		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (callers seen: 2)")
 	})
 
 	if status := callEcho(t, m, "sleep.other"); status != http.StatusOK {

@@ -159,3 +159,52 @@ func TestReplayInfersWaypointIdentity(t *testing.T) {
 		t.Errorf("exit code = %d, want 0 and one allowed request; output: %s", code, out)
 	}
 }
+
+func TestSuggestNamesOpenServices(t *testing.T) {
+	const (
+		call = `{"format":"gowaypoint.calls/v1","kind":"call","source":"` + frontPrincipal + `","namespace":"shop",` +
+			`"service":"cart.shop.svc.cluster.local","count":2,`
+		atWaypoint = call + `"reporter":"waypoint","protocol":"http"}`
+		atPods     = call + `"reporter":"destination","protocol":"tcp"}`
+		suggest    = "suggest -f m.yaml calls"
+		onSecond   = `targetRefs: [{kind: Service, group: "", name: cart-v1}]`
+		onGateway  = "targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]"
+		secondOpen = "Service/shop/cart-v1 gets no policy for its callers, and stays open"
+	)
+	second := func(labels, spec string) string {
+		return objectYAML("v1", "Service", "cart-v1", labels, spec+"ports: [{name: http, port: 80, targetPort: 8080}]")
+	}
+	samePods := second("", "selector: {app: cart}, ")
+	input := func(calls string, objects ...string) map[string]string {
+		objects = append(objects, shopNamespaceYAML(useWaypointLabels), serviceYAML("cart", ""))
+		return mergeFiles(filesFromManifests(objects...), map[string]string{"calls": calls})
+	}
+	runCommandCases(t, []commandCase{
+		{"every Service was called", input(atWaypoint), suggest, exitOK, "!stays open"},
+		{"a second Service for the pods", input(atWaypoint, samePods), suggest, exitOK, "# " + secondOpen},
+		{"in a dry run", input(atWaypoint, samePods), suggest + " --dry-run", exitOK, "!shop/cart gets no policy"},
+		{"other pods", input(atWaypoint, second("", "selector: {app: idle}, ")), suggest, exitOK, secondOpen},
+		{"only the pods were called", input(atPods), suggest, exitOK, "Service/shop/cart gets no policy"},
+		{"the pods' policy closes a headless Service", input(atWaypoint, second("", "clusterIP: None, selector: {app: cart}, ")), suggest, exitOK, "!stays open"},
+		{"an ALLOW policy", input(atWaypoint, samePods, policyYAML("p", onSecond)), suggest, exitOK, "!stays open"},
+		{"a policy for the Gateway", input(atWaypoint, samePods, policyYAML("p", onGateway)), suggest, exitOK, "!stays open"},
+		{
+			"a DENY policy for one path",
+			input(atWaypoint, samePods, policyYAML("p", onSecond+", action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]")),
+			suggest, exitOK, secondOpen,
+		},
+		{
+			"a DENY policy for all other clients",
+			input(atWaypoint, samePods, policyYAML("p", onSecond+", action: DENY, rules: [{from: [{source: {notNamespaces: [web]}}]}]")),
+			suggest, exitOK, "!stays open",
+		},
+	})
+
+	t.Chdir(t.TempDir())
+	for name, text := range input(atWaypoint, samePods) {
+		testutil.WriteFile(t, name, text)
+	}
+	if notes := runForStderr(strings.Fields(suggest + " -o json")...); !strings.Contains(notes, "warning: "+secondOpen) {
+		t.Errorf("standard error does not name the open Service:\n%s", notes)
+	}
+}

@@ -74,24 +74,33 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 	return all, nil
 }
 
+// withGenerated returns a copy of set to which the policies have been applied.
+func withGenerated(set *manifest.Set, policies []traffic.GeneratedPolicy) (*manifest.Set, error) {
+	var text bytes.Buffer
+	if err := traffic.WriteYAML(&text, policies, nil); err != nil {
+		return nil, err
+	}
+	generated, err := manifest.Read([]manifest.SourceFile{{Name: "suggestion", Data: text.Bytes()}}, manifest.Options{})
+	if err != nil {
+		return nil, err
+	}
+	kept := slices.DeleteFunc(slices.Clone(set.Policies), func(p manifest.Policy) bool {
+		return generated.Policy(p.Namespace, p.Name) != nil
+	})
+	return set.WithPolicies(append(kept, generated.Policies...)), nil
+}
+
 // withoutWidening returns the policies that pg generated, changed so that they
 // allow nothing that the mesh denies. It warns about a policy that it must omit.
 func withoutWidening(
 	warnings io.Writer, pg *traffic.PolicyGenerator, policies []traffic.GeneratedPolicy,
 ) ([]traffic.GeneratedPolicy, error) {
 	for pg.Mesh != nil && len(pg.Mesh.Policies) > 0 && len(policies) > 0 {
-		var text bytes.Buffer
-		if err := traffic.WriteYAML(&text, policies, nil); err != nil {
-			return nil, err
-		}
-		generated, err := manifest.Read([]manifest.SourceFile{{Name: "suggestion", Data: text.Bytes()}}, manifest.Options{})
+		suggested, err := withGenerated(pg.Mesh, policies)
 		if err != nil {
 			return nil, err
 		}
-		kept := slices.DeleteFunc(slices.Clone(pg.Mesh.Policies), func(p manifest.Policy) bool {
-			return generated.Policy(p.Namespace, p.Name) != nil
-		})
-		widened, err := findWidening(pg.Mesh, pg.Mesh.WithPolicies(append(kept, generated.Policies...)))
+		widened, err := findWidening(pg.Mesh, suggested)
 		if err != nil || len(widened) == 0 {
 			return policies, err
 		}
