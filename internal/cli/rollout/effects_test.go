@@ -298,3 +298,15 @@ func TestUnprovedChangeIsUnsafe(t *testing.T) {
 	}
 	expectLine(t, "unsafe", sn.Effects(nil, "second", steps).Unsafe, "too many combinations")
 }
+
+func TestFixForPodsTargetsTheGateway(t *testing.T) {
+	sn := shopNamespaceState(t, "", admit("DENY", "web"))
+	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "all", TrafficPercent: 100})
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := fmt.Sprint(sn.Effects(kubectl.DefaultCommand, "cart-waypoint", steps).Fixes)
+	if !strings.Contains(got, "targetRefs name Gateway shop/cart-waypoint") || strings.Contains(got, "targetRefs name Workload") {
+		t.Errorf("fixes = %s, want targetRefs that name the Gateway, and none that name a workload", got)
+	}
+}

@@ -55,16 +55,12 @@ func FindHiddenClient(
 }
 
 func describeHiddenClient(d istio.Object, w waypointRef, request *query.Query) *istio.Pitfall {
-	target := d.String()
-	if d.Kind == "Workload" {
-		target = "Gateway " + w.String()
-	}
 	return &istio.Pitfall{
 		ID: findingid.SeesWaypointIdentity,
 		Text: fmt.Sprintf("For traffic through Gateway %s, ztunnel sees the waypoint's identity instead of the original client's. "+
 			"The clients that this policy should deny can still connect through the waypoint. "+
 			"For example, %s allows %v.", w, d, request),
-		Fix: "Copy the rules about clients to a DENY policy that targets " + target + ". " +
+		Fix: "Copy the rules about clients to a DENY policy that targets " + policyTarget(d, w) + ". " +
 			"Keep this policy for connections that bypass the waypoint.",
 	}
 }
