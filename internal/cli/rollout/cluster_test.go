@@ -203,7 +203,7 @@ func TestStatusOfCluster(t *testing.T) {
 		},
 		{name: "pod labeled for a Service waypoint", fakeCluster: fakeCluster{edits: list{`"labels":{"app":"cart"`, `"labels":{"istio.io/use-waypoint":"waypoint","app":"cart"`}}, want: "binding=failed", text: "does not accept pods"},
 		{name: "waypoint for pods too", fakeCluster: fakeCluster{edits: list{`"annotations":{"sidecar`, `"labels":{"istio.io/waypoint-for":"all"},"annotations":{"sidecar`}}, text: "to their IPs: 1"},
-		{name: "pod with a sidecar", fakeCluster: fakeCluster{edits: list{"ambient.istio.io/redirection", "sidecar.istio.io/status"}}, want: "enrollment=warning"},
+		{name: "pod with a sidecar", fakeCluster: fakeCluster{edits: list{"ambient.istio.io/redirection", "sidecar.istio.io/status"}}, want: "enrollment=warning", text: "pods with sidecars"},
 		{name: "ztunnel with other labels", fakeCluster: fakeCluster{edits: list{`{"metadata":{"labels":{"app.kubernetes.io/name":"ztunnel"}},"spec":{"nodeName":"n1"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}`, ""}}, want: "ztunnel=warning", text: "nothing has the label"},
 		{
 			name: "unreadable users of a shared waypoint",

@@ -75,8 +75,7 @@ func (c *policyChecker) selectsBackend(o *kubeObject) bool {
 		return false
 	}
 	return slices.ContainsFunc(n.Pods, func(p kubeObject) bool {
-		hasSidecar := p.Metadata.Annotations[sidecarStatusAnnotation] != ""
-		if hasSidecar || !mesh.Selects(selector, p.Metadata.Labels) {
+		if p.hasSidecar() || !mesh.Selects(selector, p.Metadata.Labels) {
 			return false
 		}
 		return slices.ContainsFunc(n.Services, func(s kubeObject) bool {
