@@ -8,12 +8,15 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
 // This file words the advice that moves traffic. A command is printed only after
 // its effects have been predicted, and other advice warns that it can open access.
 
 const (
+	// enrollmentCautions follow the advice to give a Service a waypoint by hand.
+	enrollmentCautions = findingid.EnrollmentCaution + " " + labelCaution
 	// labelCaution follows the advice to change a waypoint label by hand.
 	labelCaution = `Another waypoint can allow requests that are denied today; "waypoint apply" checks that before it sets a label.`
 	// trafficTypeCaution follows the advice to let a waypoint handle more traffic.
@@ -28,7 +31,8 @@ const (
 // HeadlessHint is the advice for a headless Service that is labeled to use a
 // waypoint for Services.
 const HeadlessHint = "If it needs no waypoint, as a database may not, label it " + useWaypointLabel + "=none. " +
-	"Otherwise, label the waypoint " + waypointForLabel + "=all, or give the Service a cluster IP. " + trafficTypeCaution
+	"Otherwise, label the waypoint " + waypointForLabel + "=all, or give the Service a cluster IP. " +
+	findingid.EnrollmentCaution + " " + trafficTypeCaution
 
 // A repair is the command that moves an account's strays to its waypoint and
 // restores the waypoint's policies. It keeps the image and a canary.

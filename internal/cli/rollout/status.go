@@ -12,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
 // A CheckResult is the outcome of a [StatusCheck].
@@ -230,7 +231,7 @@ func (r *StatusReport) checkGateway(sn *Snapshot) bool {
 		r.addCheck("gateway", Failed,
 			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace,
 				existingWaypointsHint(sn.in(r.Namespace).waypointNames())),
-			"Check the name and the namespace (-n), or create the waypoint.")
+			"Check the name and the namespace (-n), or create the waypoint. "+findingid.EnrollmentCaution)
 		return false
 	case !g.canBeWaypoint():
 		r.addCheck("gateway", Failed,

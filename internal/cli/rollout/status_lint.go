@@ -89,7 +89,7 @@ func (c *policyChecker) selectsBackend(o *kubeObject) bool {
 func (c *policyChecker) checkSelector(o *kubeObject) {
 	r, selector := c.report, o.podSelector()
 	g, _ := c.cluster.gateway(r.waypoint())
-	const hint = "Replace the selector with targetRefs to the Gateway or the Service."
+	const hint = "Replace the selector with targetRefs to the Gateway or the Service. " + findingid.TargetRefsCaution
 	// Before this minor release, an EnvoyFilter selects waypoints like other proxies.
 	const firstTargetRefsRelease = 25
 	selectorApplies := o.Kind == "EnvoyFilter" && c.cluster.istio.OlderThan(firstTargetRefsRelease)
