@@ -111,6 +111,9 @@ type Chains struct {
 	modeIsOpen    bool
 }
 
+// PossibleWaypoints returns the values of the option Waypoint that the input leaves open.
+func (c *Chains) PossibleWaypoints() []string { return c.waypoints }
+
 // RejectsPlaintext reports whether a proxy on some path closes the connection
 // because it lacks mutual TLS.
 func (c *Chains) RejectsPlaintext() bool {

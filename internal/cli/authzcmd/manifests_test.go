@@ -74,7 +74,7 @@ func TestPoliciesPatchedByOverlaysAreEvaluated(t *testing.T) {
 		{"lint looks at it", merged, "lint b", exitDenied, "b/prod/wider.yaml:5: error"},
 		{"a patch in the kustomization", inline, "lint b/prod", exitDenied, "b/prod/kustomization.yaml:4: error"},
 		{"a patch that is added", mergeFiles(merged, repository("a", "")), "diff a b", exitDenied,
-			"Service/shop/cart, HTTP\n  DENIED -> ALLOWED  GET /b from cluster.local/ns/elsewhere/sa/somebody\n" +
+			"Service/shop/cart, HTTP\n  DENIED -> ALLOWED  GET /b from cluster.local/ns/elsewhere/sa/somebody (example)\n" +
 				"    before: no ALLOW policy matches\n    after:  shop/prod-p rules[0]"},
 		{
 			"… and chosen", mergeFiles(merged, repository("a", "")), "diff a b --variant prod", exitDenied,

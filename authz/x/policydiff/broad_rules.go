@@ -1,0 +1,205 @@
+package policydiff
+
+import (
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// A rule that allows everything has the same example as one that allows only GET, and
+// it has no values to list. This file says in words what such a rule does not limit.
+
+// A BroadRule is an ALLOW rule that starts to allow some requests, and does not limit
+// their method, path or client. Other policies may still deny some of its requests.
+type BroadRule struct {
+	Rule authz.Source
+	// Matches has a phrase for each attribute without a limit, such as "any path" or
+	// "any method except DELETE".
+	Matches []string
+	// InPart is true if Matches describes only some of the rule's from and to entries.
+	InPart bool
+}
+
+// findBroadRules returns the broad rules that allow requests of change.
+func (c *comparison) findBroadRules(change *DecisionChange) (all []BroadRule) {
+	if change.Bypass || change.ChangeInPermissiveness() < 0 {
+		return nil
+	}
+	// A DENY policy or another identity may have kept requests from the unedited entries.
+	onlyEdited := change.Before.DecidingRule.IsZero()
+	for _, rule := range c.newlyAllowingRules(change) {
+		entries := c.is.allowEntries(rule)
+		described := entries
+		if edited := c.withoutOldEntries(entries); onlyEdited && len(edited) > 0 {
+			described = edited
+		}
+		for _, matches := range broadestMatches(described, change.ExampleRequest.IsTCPConnection) {
+			isNarrower := func(entry dnf.ExpandedRule) bool {
+				return !slices.Equal(unlimitedAttributes(&entry, change.ExampleRequest.IsTCPConnection), matches)
+			}
+			all = append(all, BroadRule{Rule: rule, Matches: matches, InPart: slices.ContainsFunc(entries, isNarrower)})
+		}
+	}
+	return all
+}
+
+// newlyAllowingRules returns the rules that allow requests of change only after the edit.
+// The outcome does not always name them: a request can pass several proxies, and a
+// provider or a missing fact can have the last word.
+func (c *comparison) newlyAllowingRules(change *DecisionChange) (all []authz.Source) {
+	for i := range change.sampleRequests {
+		q := &change.sampleRequests[i]
+		old := c.was.allowingRules(q, true)
+		for _, rule := range c.is.allowingRules(q, false) {
+			if !slices.Contains(old, rule) && !slices.Contains(all, rule) {
+				all = append(all, rule)
+			}
+		}
+	}
+	if all == nil && change.After.Decision == Allowed && !change.After.DecidingRule.IsZero() {
+		return []authz.Source{change.After.DecidingRule}
+	}
+	return all
+}
+
+// allowingRules returns the rules with which proxies allow q. It skips the paths on which
+// another proxy denies q, unless evenIfDenied is true.
+func (ev *evaluator) allowingRules(q *query.Query, evenIfDenied bool) (all []authz.Source) {
+	result, err := ev.Evaluate(ev.pathOptions, q)
+	if err != nil {
+		return nil // authorizeRequest has reported it
+	}
+	denies := func(r proxypath.ProxyResult) bool { return r.Decision() == proxypath.Deny }
+	for _, path := range result.Results {
+		if !evenIfDenied && slices.ContainsFunc(path, denies) {
+			continue
+		}
+		for _, r := range path {
+			if !denies(r) && !r.Verdict.Source.IsZero() {
+				all = append(all, r.Verdict.Source)
+			}
+		}
+	}
+	return all
+}
+
+// allowEntries returns each combination of a from and a to entry of rule, or nil if it is
+// not an ALLOW rule.
+func (ev *evaluator) allowEntries(rule authz.Source) []dnf.ExpandedRule {
+	p := ev.Manifests.Policy(rule.Namespace, rule.Name)
+	if p == nil || p.Spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
+		return nil
+	}
+	only := p.Policy
+	only.Spec = &securityv1beta1.AuthorizationPolicy{Rules: p.Spec.GetRules()[rule.Rule : rule.Rule+1]}
+	return dnf.ExpandRules([]istio.Policy{only})
+}
+
+// withoutOldEntries returns those of one policy's entries that it did not enforce before.
+func (c *comparison) withoutOldEntries(entries []dnf.ExpandedRule) []dnf.ExpandedRule {
+	if c.oldEntries == nil {
+		c.oldEntries = map[policyEntry]bool{}
+		for _, entry := range dnf.ExpandRules(c.was.enforcedPolicies) {
+			c.oldEntries[newPolicyEntry(&entry)] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(entries), func(entry dnf.ExpandedRule) bool {
+		return c.oldEntries[newPolicyEntry(&entry)]
+	})
+}
+
+// A policyEntry identifies a combination of a from and a to entry, wherever it is in its policy.
+type policyEntry struct{ policy, constraints string }
+
+func newPolicyEntry(entry *dnf.ExpandedRule) policyEntry {
+	return policyEntry{policyKey(*entry.Policy()), entry.DeduplicationKey()}
+}
+
+// broadestMatches returns the unlimited attributes of each of entries, except those that
+// another entry includes. It keeps them apart, because "any method" for one path and "any
+// path" for one method do not add up to "any method, any path".
+func broadestMatches(entries []dnf.ExpandedRule, tcp bool) (all [][]string) {
+	includes := func(broad, narrow []string) bool {
+		return !slices.ContainsFunc(narrow, func(phrase string) bool { return !slices.Contains(broad, phrase) })
+	}
+	for i := range entries {
+		matches := unlimitedAttributes(&entries[i], tcp)
+		isIncluded := slices.ContainsFunc(all, func(other []string) bool { return includes(other, matches) })
+		if len(matches) > 0 && !isIncluded {
+			all = slices.DeleteFunc(all, func(other []string) bool { return includes(matches, other) })
+			all = append(all, matches)
+		}
+	}
+	return all
+}
+
+// unlimitedAttributes returns the phrases of [BroadRule.Matches] for entry.
+func unlimitedAttributes(entry *dnf.ExpandedRule, tcp bool) []string {
+	phrases := []string{describeUnlimited(entry, "client", dnf.Source, dnf.SourceIP, dnf.RemoteIP, dnf.Token, dnf.Claim)}
+	if !tcp {
+		method := describeUnlimited(entry, "method", dnf.Method)
+		path := describeUnlimited(entry, "path", dnf.Path)
+		phrases = slices.Insert(phrases, 0, method, path)
+	}
+	return slices.DeleteFunc(phrases, func(phrase string) bool { return phrase == "" })
+}
+
+// describeUnlimited returns a phrase such as "any method", or "" if entry lists the values
+// that an attribute of one of kinds must have.
+func describeUnlimited(entry *dnf.ExpandedRule, noun string, kinds ...dnf.AttributeKind) string {
+	var requirements, exceptions []string
+	for _, field := range entry.Constraints {
+		kind := field.Attribute.Kind
+		if !slices.Contains(kinds, kind) {
+			continue
+		}
+		if len(field.Values) > 0 {
+			if !slices.ContainsFunc(field.Values, func(value string) bool { return matchesAll(kind, value) }) {
+				return ""
+			}
+			requirements = append(requirements, requirementOfWildcard(kind))
+		}
+		if len(field.NotValues) > 0 {
+			exception := strings.Join(field.NotValues, " and ")
+			if len(kinds) > 1 {
+				exception = field.Name + " " + exception
+			}
+			exceptions = append(exceptions, exception)
+		}
+	}
+	slices.Sort(requirements)
+	phrase := "any " + noun + strings.Join(slices.Compact(requirements), "")
+	if exceptions != nil {
+		phrase += " except " + strings.Join(exceptions, " and ")
+	}
+	return phrase
+}
+
+// matchesAll reports whether value matches all that an attribute of the given kind can be.
+func matchesAll(kind dnf.AttributeKind, value string) bool {
+	switch kind {
+	case dnf.Path:
+		return value == "*" || value == "/*" || value == "/{**}"
+	case dnf.SourceIP, dnf.RemoteIP:
+		return strings.HasSuffix(value, "/0")
+	}
+	return value == "*"
+}
+
+// requirementOfWildcard describes what a client must have to match "*".
+func requirementOfWildcard(kind dnf.AttributeKind) string {
+	switch kind {
+	case dnf.Source:
+		return " in the mesh"
+	case dnf.Token, dnf.Claim:
+		return " with a token"
+	}
+	return ""
+}
