@@ -45,6 +45,28 @@ metadata: {name: stray, namespace: default}
 spec: {targetRefs: [{group: "", kind: Service, name: stray}]}
 `
 
+// reportPolicyYAML is a policy that selects no pod, but those of reportCronJobYAML.
+const reportPolicyYAML = `
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: report, namespace: default}
+spec: {selector: {matchLabels: {app: report}}}
+`
+
+const reportCronJobYAML = `
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: report, namespace: default}
+spec:
+  schedule: "@yearly"
+  suspend: true
+  jobTemplate:
+    spec:
+      template:
+        metadata: {labels: {app: report}}
+        spec: {restartPolicy: Never, containers: [{name: app, image: report}]}
+`
+
 // testConformanceCommand runs "waypoint conformance" as a user would against a
 // cluster: with the guide's Roles, kubectl, port forwarding, and service account
 // certificates that istiod signs.
@@ -63,6 +85,16 @@ func (mt *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 		t.Errorf("waypoint conformance failed: %v\n%s", err, out)
 	}
 	t.Log(out)
+	mt.applyManifestsWithCleanup(ctx, t, reportPolicyYAML)
+	out, err = mt.RunShellCommand(ctx, command+" --strict")
+	if err == nil || !strings.Contains(out, "The selector matches no pods") {
+		t.Errorf("conformance with a selector without pods = %v, want a policy that is not enforced:\n%s", err, out)
+	}
+	mt.applyManifestsWithCleanup(ctx, t, reportCronJobYAML)
+	out, err = mt.RunShellCommand(ctx, command+" --strict")
+	if err != nil || !strings.Contains(out, "default/report: it is enforced by ztunnel") {
+		t.Errorf("conformance with an idle CronJob = %v, want its policy to pass:\n%s", err, out)
+	}
 	mt.applyManifestsWithCleanup(ctx, t, strayPolicyYAML)
 	out, err = mt.RunShellCommand(ctx, command+" --strict")
 	if err == nil || !strings.Contains(out, "Result: passed, but 1 policy is not enforced") {

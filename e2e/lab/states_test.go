@@ -179,11 +179,14 @@ var statusStates = []meshState{
 			policy read "$(on Gateway waypoint), action: DENY, rules: [{to: [{operation: {methods: [POST], ports: ['80']}}]}]"`,
 	},
 	{
-		name:    "policy for pods that have not started",
+		name:    "policy for an idle CronJob",
 		before:  enforced,
 		command: "waypoint status -n states waypoint && waypoint conformance -n states waypoint --strict",
-		output:  "those of a CronJob",
-		setup:   `read_only; policy report "selector: {matchLabels: {app: report}}"`,
+		output:  "states/report: it is enforced by ztunnel",
+		undo:    "k delete cronjob report",
+		setup: `read_only; policy report "selector: {matchLabels: {app: report}}"
+			object batch/v1 CronJob report "schedule: '@yearly', suspend: true, jobTemplate: {spec: {template: {
+				metadata: {labels: {app: report}}, spec: {restartPolicy: Never, containers: [{name: app, image: report}]}}}}"`,
 	},
 	{
 		name:   "TCP Service with a policy",

@@ -91,6 +91,47 @@ esac`, objects, pods)
 	}
 }
 
+func TestCronJobsOfClusterDecideEnforcement(t *testing.T) {
+	const (
+		forbidden   = `echo 'Error from server (Forbidden): cannot list resource "cronjobs"' >&2; exit 1`
+		outsideMesh = `, "istio.io/dataplane-mode": "none"`
+	)
+	list := func(items ...string) string { return `echo '{"items": [` + strings.Join(items, ",") + `]}'` }
+	cronJob := func(app, labels string) string { return cronJobJSON(app, labels, `"futureField": true`) }
+	onReport := rulePolicy("report", reportsPods+denyPort)
+	for name, test := range map[string]struct {
+		policy, cronJobs string
+		wantCode         int
+		want             string
+	}{
+		"idle CronJob":             {onReport, list(cronJob("report", "")), 0, "enforced by ztunnel"},
+		"no CronJob":               {onReport, list(), 2, "matches no pods"},
+		"another CronJob":          {onReport, list(cronJob("backup", "")), 2, "matches no pods"},
+		"CronJob outside the mesh": {onReport, list(cronJob("report", outsideMesh)), 2, "outside the mesh"},
+		"no permission":            {onReport, forbidden, 2, "permission to list cronjobs.batch"},
+		"no need for permission":   {"", forbidden, 0, "Result: passed\n"},
+		"CronJob with a Service's labels": {
+			onReport, list(cronJob("report", ""), cronJob("cart", outsideMesh)), 0, "enforced by ztunnel",
+		},
+	} {
+		objects := ruleMesh + rulePolicy("cart", onCart) + test.policy
+		script := fmt.Sprintf(`case "$*" in
+*authorizationpolicies*) echo '%s' ;;
+*cronjobs*) %s ;;
+*) echo '{"apiVersion": "v1", "kind": "List", "items": []}' ;;
+esac`, objects, test.cronJobs)
+		c := KubeCluster{Kubectl: kubectltest.Script(t, script), istio: &installation.Istio{}}
+		set, _, unreadable, err := c.ReadPolicies(t.Context(), "shop")
+		testutil.NoError(t, err)
+		o := RuleOptions{Options: Options{Gateway: "shop/waypoint"}, Unreadable: unreadable}
+		rules := testutil.Must(CheckRules(t.Context(), set, o, []DumpSource{replicaWith(listenersOf(objects, ""), "envoy")}))
+		report := NewReport(Findings{Plan: &TestRequestPlan{}, Rules: rules, Policies: CheckPolicies(set, o, rules)})
+		if code, text := report.ExitCode(true), textOf(t, report); code != test.wantCode || !strings.Contains(text, test.want) {
+			t.Errorf("%s: the exit code with --strict is %d, want %d and %q:\n%s", name, code, test.wantCode, test.want, text)
+		}
+	}
+}
+
 func TestReadsOfCluster(t *testing.T) {
 	ctx := t.Context()
 	c := KubeCluster{Kubectl: kubectltest.Script(t, `case "$*" in

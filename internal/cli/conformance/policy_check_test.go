@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/findingid"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -18,6 +19,8 @@ const (
 	denyWeb   = ", action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]"
 	denyPort  = `, action: DENY, rules: [{to: [{operation: {ports: ["9"]}}]}]`
 	cartsPods = "selector: {matchLabels: {app: cart}}"
+
+	reportsPods = "selector: {matchLabels: {app: report}}"
 )
 
 func onService(name string) string { return strings.Replace(onCart, "cart", name, 1) }
@@ -41,6 +44,14 @@ func podYAML(app, labels string) string {
 	return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {name: %s, labels: {app: %[1]s, %s}}, spec: {}}\n", app, labels)
 }
 
+// cronJobJSON returns a CronJob as kubectl prints it. labels has further labels of
+// its pods, each after a comma, and podSpec has the fields of their spec.
+func cronJobJSON(app, labels, podSpec string) string {
+	return fmt.Sprintf(`{"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": %q, "namespace": "shop"}, "status": {},
+"spec": {"schedule": "@daily", "jobTemplate": {"spec": {"template": {"metadata": {"labels": {"app": %[1]q%s}}, "spec": {%s}}}}}}
+`, app, labels, podSpec)
+}
+
 // reportFor returns the report for a waypoint that has what istiod would send it.
 func reportFor(t *testing.T, text, release, userAgent string, services ...string) *Report {
 	set := readRuleSet(text)
@@ -58,6 +69,8 @@ func TestPolicyStatus(t *testing.T) {
 	headless := serviceYAML("web", "", "clusterIP: None")
 	tcp := strings.Replace(serviceYAML("web", "", ""), "http", "tcp", 1)
 	cartPod := podYAML("cart", "")
+	ingress := gatewayYAML("edge", "istio") + serviceYAML("edge", "", "") +
+		podYAML("edge", "gateway.networking.k8s.io/gateway-name: edge, istio.io/dataplane-mode: none")
 	custom := ", action: CUSTOM, provider: {name: opa}, rules: [{}]"
 	sourceIP := p(onCart + ", action: DENY, rules: [{from: [{source: {ipBlocks: [10.0.0.1]}}]}]")
 	users := p(onCart + `, rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`)
@@ -186,7 +199,18 @@ func TestPolicyStatus(t *testing.T) {
 		},
 		{name: "waypoint not in the input", objects: web("shared, istio.io/use-waypoint-namespace: infra") + onWeb, want: PolicyNotChecked, text: "infra/shared"},
 		{name: "HTTP rule at ztunnel", objects: p(cartsPods + denyPut), want: PolicyNotEnforced, text: "ztunnel cannot inspect HTTP"},
-		{name: "CronJob between its runs", objects: p("selector: {matchLabels: {app: report}}"+denyPort) + cartPod, want: PolicyElsewhere, text: "matches no pods"},
+		{name: "selector without pods", objects: p(reportsPods+denyPort) + cartPod, want: PolicyNotEnforced, text: "matches no pods"},
+		{name: "CronJob between its runs", objects: p(reportsPods+denyPort) + cartPod + "---\n" + cronJobJSON("report", "", ""), want: PolicyElsewhere},
+		{
+			name: "selector for the waypoint's pods", want: PolicyNotEnforced,
+			objects: p("selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: waypoint}}"+denyPut) + cartPod,
+		},
+		{name: "ingress Gateway beside the waypoint", objects: p(onGateway+denyPut) + cartPod + ingress, want: PolicyAttached},
+		{
+			name: "pods outside the mesh beside an ingress Gateway", want: PolicyNotEnforced, text: "Service shop/cart are not in the ambient mesh",
+			objects: p(onGateway+denyPut) + podYAML("cart", "istio.io/dataplane-mode: none") + ingress,
+		},
+		{name: "hint to use a waypoint", objects: second + p(onWaypoint("second")+denyPut), want: PolicyNotEnforced, text: findingid.EnrollmentCaution},
 		{name: "pod outside the mesh", objects: p(cartsPods+denyPort) + podYAML("cart", "istio.io/dataplane-mode: none"), want: PolicyNotEnforced, text: "outside the mesh"},
 		{name: "namespace-wide policy outside the mesh", objects: p(denyPort[2:]) + cartPod, replace: []string{ambient, ""}, want: PolicyNotEnforced},
 		{name: "empty selector", objects: p("selector: {}"+denyPort) + cartPod, want: PolicyNotEnforced, text: "empty selector"},
@@ -249,6 +273,7 @@ func TestPolicyStatus(t *testing.T) {
 		{name: "claim at a sidecar", objects: p(cartsPods+needsClaim) + web("waypoint") + webLogin + sidecarPod, replace: []string{"app: cart", "app: other"}, want: PolicyElsewhere},
 		{name: "authentication", objects: authentication("p", onCart+jwtRules), want: PolicyAttached},
 		{name: "authentication at ztunnel", objects: authentication("p", cartsPods+jwtRules), want: PolicyNotEnforced, text: "no token is verified"},
+		{name: "hint to replace a selector", objects: authentication("p", cartsPods+jwtRules), want: PolicyNotEnforced, text: findingid.TargetRefsCaution},
 		{name: "authentication without a waypoint", objects: web("none") + authentication("p", onService("web")+jwtRules), want: PolicyNotEnforced},
 
 		{name: "outside --for", objects: web("none") + onWeb, services: []string{"Service/shop/cart"}, want: absent},

@@ -366,7 +366,7 @@ spec: {hosts: [a.example, b.example], resolution: DNS, ports: [{name: db, number
 			name: "--for with a typo", options: RuleOptions{Options: Options{Services: []string{"Service/shop/cart", "Service/shop/typo"}}},
 			want: proved(), more: []portWant{unchecked("does not exist").at("Service/shop/typo")},
 		},
-		{name: "unreadable elsewhere", loaded: get, options: RuleOptions{Unreadable: Unreadable{"forbidden", "shop"}}, want: different("")},
+		{name: "unreadable elsewhere", loaded: get, options: RuleOptions{Unreadable: Unreadable{Reason: "forbidden", ExceptNamespace: "shop"}}, want: different("")},
 		{name: "missing policy that 1.24 ignores", intended: root, want: different("")},
 		{name: "missing field that 1.24 lacks", intended: account, want: different("")},
 		{name: "root namespace not in files", loaded: root, want: unchecked("root namespace")},
