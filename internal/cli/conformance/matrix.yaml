@@ -4,6 +4,9 @@
 # matrixCase and matrixRequest describe the keys. $NS is the namespace, $SA is the start of the
 # principal of a matrix account, $MANY is 70 values that no request has, $LONG is 9,000 letters,
 # and $WS is white space.
+#
+# Users keep a matrix installed while they upgrade the CLI, so never change the objects of a case.
+# Add a case instead, and give it the next edition.
 
 # Clients
 
@@ -36,6 +39,15 @@
   values: [$NS/conformance-client, $NS/conformance-second, x$NS/conformance-other, $NS_START/conformance-other, $NS/other]
   match: [{}, {from: second}]
   miss: [{from: other}, {from: client2}]
+- name: short-accounts # a name without a namespace is in the policy's namespace
+  feature: serviceAccounts
+  edition: 1
+  since: "1.25"
+  rules:
+  - from: [{source: {serviceAccounts: [conformance-client]}}]
+  - when: [{key: source.serviceAccount, values: [conformance-second]}]
+  match: [{}, {from: second}]
+  miss: [{from: other}, {from: client2}, {elsewhere: true}]
 - name: trust-domains
   fields: [trustDomains, source.trustDomain]
   since: "1.30.2"
@@ -102,6 +114,12 @@
   - {headers: ["x-forwarded-for: 198.51.100.7, 203.0.113.1"]}
   - {headers: ["x-forwarded-for: 2001:db8:2::5"]}
   - {headers: ["x-real-ip: 198.51.100.7", "forwarded: for=198.51.100.7", "x-envoy-external-address: 198.51.100.7"]}
+- name: single-ipv6 # an address without a prefix length has all 128 bits
+  feature: remoteIpBlocks
+  edition: 1
+  policies: [{rules: [{from: [{source: {remoteIpBlocks: ["2001:db8::a"]}}]}]}]
+  allow: [{headers: ["x-forwarded-for: 2001:db8::a"]}, {headers: ["x-forwarded-for: 2001:DB8:0:0:0:0:0:A"]}]
+  deny: [{headers: ["x-forwarded-for: 2001:db8::b"]}, {headers: ["x-forwarded-for: 2001:db8::ab"]}]
 - name: destination-ip
   fields: [destination.ip]
   matchValues: [[10.0.0.0/8], [10.96.0.0/12], ["::/0", 0.0.0.0/0]]
@@ -184,6 +202,27 @@
     {path: /many/}, {path: /many/a}, {path: /many/a/b/c}, {path: /v1.0/a/b/c/end}]
   miss: [{path: /one/a/b/end}, {path: /one/end}, {path: /one//end}, {path: /one/a/end/}, {path: /one/a/ends}, {path: /x/one/a/end}, {path: /ONE/a/end},
     {path: /last/}, {path: /last/a/b}, {path: /many}, {path: /manyx/a}, {path: /v1.0/a/b/c}, {path: /v1x0/a/b/end}]
+- name: template-examples # those of the reference, beside other kinds of paths
+  feature: path templates
+  edition: 1
+  policies: [{rules: [{to: [{operation: {paths: [/plain, "/any/{**}/", "/pre*", "/foo/{*}/bar/{**}", "*.png"]}}]}]}]
+  allow: [{path: /any/bar/}, {path: /any/bar/baz/}, {path: /any//}, {path: /foo/buzz/bar/}, {path: /foo/buzz/bar/baz},
+    {path: /plain}, {path: /prefix}, {path: /a/b.png}]
+  deny: [{path: /any/bar}, {path: /foo/buzz/bar}, {path: /foo/a/b/bar/}, {path: /plain/a}]
+- name: template-characters
+  feature: path templates
+  edition: 1
+  fixedIn: "1.27"
+  policies: [{action: DENY, rules: [{to: [{operation: {paths: ["/one/{*}/end", "/many/{**}"]}}]}]}]
+  allow: [{path: "/other/a*b"}]
+  deny: [{path: "/one/a*b/end"}, {path: "/many/a*b"}, {path: "/many/!$&'()+,"}] # CVE-2025-46821
+- name: grpc-methods
+  feature: gRPC methods
+  edition: 1
+  policies: [{rules: [{to: [{operation: {methods: [POST], paths: [/shop.Cart/Get, "/shop.Items/*"]}}]}]}]
+  base: {headers: ["content-type: application/grpc"]}
+  allow: [{method: POST, path: /shop.Cart/Get}, {method: POST, path: /shop.Items/List}]
+  deny: [{method: POST, path: /shop.Cart/GetAll}, {method: POST, path: /shop.Cart/get}, {method: POST, path: /shop.Items2/List}, {method: POST, path: /other.Cart/Get}]
 - name: normalization
   feature: path normalization
   rules: [{to: [{operation: {paths: [/a/b, "/tree/*", "*.png"]}}]}]
@@ -303,6 +342,30 @@
   values: [$ISSUER/ann, "$ISSUER/pre*", "*/bob", second.invalid/cy]
   match: [{claims: {}}, {claims: {sub: prefix}}, {claims: {sub: bob}}, {claims: {iss: second.invalid, sub: cy}}]
   miss: [{}, {claims: {sub: cy}}, {claims: {sub: anna}}, {claims: {sub: Ann}}, {claims: {iss: second.invalid}}]
+- name: user-patterns # a wildcard can stand for a part of either the issuer or the subject
+  feature: requestPrincipals
+  edition: 1
+  jwtRules: [{}, {issuer: second.invalid}, {issuer: third.invalid}]
+  policies:
+  - rules:
+    - {to: [{operation: {paths: [/issuer]}}], from: [{source: {requestPrincipals: ["$ISSUER/*"]}}]}
+    - {to: [{operation: {paths: [/issuer-prefix]}}], from: [{source: {requestPrincipals: ["second.*"]}}]}
+    - {to: [{operation: {paths: [/issuer-suffix]}}], from: [{source: {requestPrincipals: ["*cond.invalid/ann"]}}]}
+    - {to: [{operation: {paths: [/subject-suffix]}}], from: [{source: {requestPrincipals: ["*@shop.example"]}}]}
+    - {to: [{operation: {paths: [/any]}}], when: [{key: request.auth.principal, values: ["*"]}]}
+  allow:
+  - {path: /issuer, claims: {}}
+  - {path: /issuer-prefix, claims: {iss: second.invalid}}
+  - {path: /issuer-suffix, claims: {iss: second.invalid}}
+  - {path: /subject-suffix, claims: {sub: ann@shop.example}}
+  - {path: /any, claims: {}}
+  deny:
+  - {path: /issuer, claims: {iss: second.invalid}}
+  - {path: /issuer-prefix, claims: {iss: third.invalid, sub: second.ann}}
+  - {path: /issuer-suffix, claims: {iss: third.invalid}}
+  - {path: /issuer-suffix, claims: {iss: second.invalid, sub: joann}}
+  - {path: /subject-suffix, claims: {sub: ann@shop.example.org}}
+  - {path: /any}
 - name: any-user
   fields: [requestPrincipals]
   brief: true
@@ -324,6 +387,28 @@
   values: [app]
   match: [{claims: {azp: app}}]
   miss: [{claims: {azp: apps}}, {claims: {aud: app, sub: app}}, {}]
+- name: audience-patterns
+  feature: request.auth.audiences
+  edition: 1
+  jwtRules: [{}]
+  policies:
+  - action: DENY
+    rules:
+    - when: [{key: request.auth.audiences, values: ["*.example"]}]
+    - {to: [{operation: {paths: [/any]}}], when: [{key: request.auth.audiences, values: ["*"]}]}
+  allow: [{claims: {aud: shop.example.org}}, {path: /any, claims: {}}, {path: /any}]
+  deny: [{claims: {aud: shop.example}}, {claims: {aud: [a, shop.example, b]}}, {path: /any, claims: {aud: a}}, {path: /any, claims: {aud: [a, b]}}]
+- name: presenter-patterns
+  feature: request.auth.presenter
+  edition: 1
+  jwtRules: [{}]
+  policies:
+  - action: DENY
+    rules:
+    - when: [{key: request.auth.presenter, values: ["pre*", "*.example"]}]
+    - {to: [{operation: {paths: [/any]}}], when: [{key: request.auth.presenter, values: ["*"]}]}
+  allow: [{claims: {azp: a-pre}}, {claims: {azp: app.example.org}}, {path: /any, claims: {aud: a}}, {path: /any}]
+  deny: [{claims: {azp: prefix}}, {claims: {azp: app.example}}, {path: /any, claims: {azp: a}}]
 - name: claims
   fields: ["request.auth.claims[role]"]
   jwtRules: [{}]
@@ -340,6 +425,33 @@
   - when: [{key: "request.auth.claims[scope]", values: [write]}]
   match: [{claims: {realm: {roles: [a, admin]}}}, {claims: {"https://a.example/Team": a}}, {claims: {scope: read write}}]
   miss: [{claims: {realm: {roles: [a]}}}, {claims: {realm: admin, roles: admin, realm.roles: admin}}, {claims: {"https://a.example/Team": ""}}, {claims: {scope: read writer}}]
+- name: more-claim-forms # registered, deeply nested and negated claims, and any value of a list
+  feature: request.auth.claims
+  edition: 1
+  jwtRules: [{}, {issuer: ann@second.invalid}]
+  policies:
+  - action: DENY
+    rules:
+    - when: [{key: "request.auth.claims[iss]", values: ["*@second.invalid"]}]
+    - when: [{key: "request.auth.claims[sub]", values: [bob]}]
+    - when: [{key: "request.auth.claims[a][b][c]", values: ["pre*"]}]
+    - when: [{key: "request.auth.claims[groups]", values: ["*"]}]
+    - when: [{key: "request.auth.claims[permission]", values: [write]}]
+    - {to: [{operation: {paths: [/not]}}], when: [{key: "request.auth.claims[realm][roles]", notValues: [admin]}]}
+  allow:
+  - {claims: {}}
+  - {claims: {a: {b: prefix, c: prefix}}}
+  - {claims: {groups: []}}
+  - {claims: {permission: read writer}}
+  - {path: /not, claims: {realm: {roles: [a, admin]}}}
+  deny:
+  - {claims: {iss: ann@second.invalid}}
+  - {claims: {sub: bob}}
+  - {claims: {a: {b: {c: prefix}}}}
+  - {claims: {groups: [a]}}
+  - {claims: {permission: read write}}
+  - {path: /not, claims: {realm: {roles: [a]}}}
+  - {path: /not, claims: {}}
 - name: jwt
   feature: JWT validation
   jwtRules: [{}]
@@ -415,6 +527,37 @@
   match: [{}, {method: POST}]
   miss: [{path: /b}, {path: /a/b}, {from: other}, {from: client2}, {host: other.example}, {port: 48181}, {method: PUT},
     {headers: ["x-a: a"]}, {headers: ["x-b: b"]}, {headers: ["x-a: ab", "x-b: b"]}, {headers: ["x-a: b", "x-b: a"]}]
+- name: exceptions # a field and its negation must both hold
+  feature: compound rules
+  edition: 1
+  jwtRules: [{}]
+  policies:
+  - rules:
+    - to: [{operation: {paths: [/host], hosts: ["*.example"], notHosts: [Admin.example]}}]
+    - to: [{operation: {paths: [/method], methods: ["P*"], notMethods: [PUT]}}]
+    - to: [{operation: {paths: [/port], ports: ["80", "48181"], notPorts: ["48181"]}}]
+    - {to: [{operation: {paths: [/namespace]}}], from: [{source: {namespaces: ["$NS*"], notNamespaces: [$NS]}}, {source: {principals: [$SA-second]}}]}
+    - {to: [{operation: {paths: [/address]}}], from: [{source: {remoteIpBlocks: [192.0.2.0/24], notRemoteIpBlocks: [192.0.2.4]}}]}
+    - {to: [{operation: {paths: [/user]}}], from: [{source: {principals: [$SA-client], requestPrincipals: ["*"], notRequestPrincipals: ["*/bob"]}}]}
+  allow:
+  - {path: /host}
+  - {path: /method, method: POST}
+  - {path: /port}
+  - {path: /namespace, from: second}
+  - {path: /address, headers: ["x-forwarded-for: 192.0.2.5"]}
+  - {path: /user, claims: {}}
+  deny:
+  - {path: /host, host: admin.EXAMPLE}
+  - {path: /host, host: shop.test}
+  - {path: /method, method: PUT}
+  - {path: /method}
+  - {path: /port, port: 48181}
+  - {path: /namespace}
+  - {path: /address, headers: ["x-forwarded-for: 192.0.2.4"]}
+  - {path: /address, headers: ["x-forwarded-for: 198.51.100.7"]}
+  - {path: /user, claims: {sub: bob}}
+  - {path: /user, claims: {}, from: other}
+  - {path: /user}
 - name: alternatives
   feature: compound rules
   rules:
@@ -481,12 +624,40 @@
   allow: [{port: 48181}, {from: gateway}]
   deny: [{from: gateway, port: 48181}]
 - {name: gateway-only, feature: Gateway policies, policies: [], allow: [{port: 48181}], deny: [{from: gateway, port: 48181}]}
+- name: first-target
+  feature: several targets
+  edition: 1
+  policies: []
+  allow: [{}]
+  deny: [{path: /a}]
+- name: second-target
+  feature: several targets
+  edition: 1
+  policies:
+  - action: DENY
+    targetRefs: [{kind: Service, group: "", name: conformance-first-target}, {kind: Service, group: "", name: conformance-second-target}]
+    rules: *a
+  allow: [{}]
+  deny: [{path: /a}]
+- name: core-group
+  feature: targets in the group core
+  edition: 1
+  policies: [{action: DENY, targetRefs: [{kind: Service, group: core, name: conformance-core-group}], rules: *a}]
+  allow: [{}]
+  deny: [{path: /a}]
+- {name: default-action, feature: default action, edition: 1, policies: [{omitsAction: true, rules: *a}], allow: [{path: /a}], deny: [{}]}
 - {name: audit, feature: AUDIT, policies: [{action: AUDIT, rules: *a}], allow: [{path: /a}, {}]}
 - {name: audit-allow, feature: AUDIT, policies: [{action: AUDIT, rules: *a}, {rules: *b}], allow: [{path: /b}], deny: [{path: /a}]}
 - {name: audit-deny, feature: AUDIT, policies: [{action: AUDIT, rules: [{}]}, {action: DENY, rules: *a}], allow: [{}], deny: [{path: /a}]}
 - {name: dry-run, feature: dry run, policies: [{dryRun: true, rules: *a}, {dryRun: true, action: DENY, rules: *b}], allow: [{}, {path: /a}, {path: /b}]}
 - {name: dry-run-allow, feature: dry run, policies: [{dryRun: true, rules: *a}, {rules: *b}], allow: [{path: /b}], deny: [{path: /a}, {}]}
 - {name: dry-run-deny, feature: dry run, policies: [{dryRun: true, action: DENY, rules: *a}, {action: DENY, rules: *b}], allow: [{path: /a}], deny: [{path: /b}]}
+- name: dry-run-false
+  feature: dry run
+  edition: 1
+  policies: [{annotations: {istio.io/dry-run: "false"}, action: DENY, rules: *a}]
+  allow: [{}]
+  deny: [{path: /a}]
 
 # TCP
 
@@ -543,3 +714,93 @@
   base: *tcp
   allow: [{}]
   deny: [{from: client2}, {from: other}]
+- name: tcp-conditions
+  feature: TCP rules
+  edition: 1
+  policies:
+  - action: DENY
+    rules:
+    - {from: [{source: {principals: [$SA-client]}}], when: [{key: source.namespace, values: [$NS]}, {key: destination.port, values: ["48183"]}]}
+    - {from: [{source: {principals: [$SA-second]}}], when: [{key: destination.ip, values: [0.0.0.0/0, "::/0"]}, {key: destination.port, notValues: ["48183"]}]}
+    - {from: [{source: {principals: [$SA-other]}}], when: [{key: source.namespace, notValues: [$NS]}]}
+    - {from: [{source: {principals: [$SA-pre]}}], when: [{key: destination.ip, values: [192.0.2.1]}]}
+  base: *tcp
+  allow: [{port: 48184}, {from: second}, {from: other}, {from: pre}]
+  deny: [{}, {from: second, port: 48184}]
+- name: tcp-address-conditions
+  feature: TCP rules with addresses
+  edition: 1
+  fixedIn: "1.31.4"
+  policies:
+  - action: DENY
+    rules:
+    - {from: [{source: {principals: [$SA-client]}}], when: [{key: source.ip, values: *any}]}
+    - {from: [{source: {principals: [$SA-second]}}], when: [{key: remote.ip, values: *any}]}
+    - {from: [{source: {principals: [$SA-other]}}], when: [{key: source.ip, values: [192.0.2.0/24]}]}
+    - {from: [{source: {principals: [$SA-other]}}], when: [{key: remote.ip, notValues: *any}]}
+    - from: [{source: {principals: [$SA-pre], notRemoteIpBlocks: [192.0.2.0/24]}}, {source: {principals: [$SA-suffix], ipBlocks: [0.0.0.0/0, "::/0"], notIpBlocks: *any}}]
+  base: *tcp
+  allow: [{from: other}, {from: suffix}]
+  deny: [{}, {from: second}, {from: pre}]
+- name: tcp-accounts
+  feature: serviceAccounts
+  edition: 1
+  since: "1.25"
+  policies:
+  - rules:
+    - from: [{source: {serviceAccounts: [$NS/conformance-client]}}]
+    - when: [{key: source.serviceAccount, values: [$NS/conformance-second]}]
+    - {from: [{source: {notServiceAccounts: [$NS/conformance-other]}}], to: [{operation: {ports: ["48184"]}}]}
+  base: *tcp
+  allow: [{}, {from: second}, {from: client2, port: 48184}]
+  deny: [{from: client2}, {from: other, port: 48184}]
+- name: tcp-trust-domains
+  feature: trustDomains
+  edition: 1
+  since: "1.30.2"
+  policies:
+  - rules:
+    - from:
+      - source: {principals: [$SA-client], trustDomains: [cluster.local]}
+      - source: {principals: [$SA-other], trustDomains: [other.example]}
+      - source: {principals: [$SA-pre], notTrustDomains: ["cluster.*"]}
+    - {from: [{source: {principals: [$SA-second]}}], when: [{key: source.trustDomain, values: ["*.local"]}]}
+  base: *tcp
+  allow: [{}, {from: second}]
+  deny: [{from: other}, {from: pre}]
+# On a TCP port, an ALLOW rule with an HTTP attribute matches nothing, and a DENY rule loses the attribute.
+- name: tcp-allow-http
+  feature: HTTP attributes on TCP
+  edition: 1
+  policies:
+  - rules:
+    - from: [{source: {principals: [$SA-client]}}]
+    - to: [{operation: {hosts: ["*"]}}]
+    - to: [{operation: {notHosts: [a.example]}}]
+    - to: [{operation: {notPaths: [/a], ports: ["48183"]}}]
+    - from: [{source: {notRequestPrincipals: ["*"]}}]
+    - when: [{key: "request.headers[x-a]", notValues: [a]}]
+    - when: [{key: "request.auth.claims[role]", notValues: [a]}]
+  base: *tcp
+  allow: [{}]
+  deny: [{from: other}]
+- name: tcp-deny-http
+  feature: HTTP attributes on TCP
+  edition: 1
+  policies:
+  - action: DENY
+    rules:
+    - {from: [{source: {principals: [$SA-second]}}], to: [{operation: {hosts: [a.example], ports: ["48183"]}}]}
+    - {from: [{source: {principals: [$SA-other]}}], to: [{operation: {methods: [PUT], ports: ["48183"]}}]}
+    - {from: [{source: {principals: [$SA-pre], requestPrincipals: ["*"]}}], to: [{operation: {ports: ["48183"]}}]}
+    - {from: [{source: {principals: [$SA-prefix]}}], to: [{operation: {ports: ["48183"]}}], when: [{key: "request.headers[x-a]", values: [a]}]}
+    - {from: [{source: {principals: [$SA-suffix]}}], to: [{operation: {ports: ["48183"]}}], when: [{key: "request.auth.claims[role]", values: [a]}]}
+  base: *tcp
+  allow: [{}, {from: second, port: 48184}]
+  deny: [{from: second}, {from: other}, {from: pre}, {from: prefix}, {from: suffix}]
+- name: tcp-deny-only-http # nothing is left of the rule, so it matches every connection
+  feature: HTTP attributes on TCP
+  edition: 1
+  policies: [{action: DENY, rules: [{to: [{operation: {methods: [POST]}}]}]}]
+  base: *tcp
+  deny: [{}]

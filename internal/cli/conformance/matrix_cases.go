@@ -25,9 +25,12 @@ type matrixCase struct {
 	// Since is the first Istio release that accepts the policies. FixedIn is the
 	// first of which the decisions are required.
 	Since, FixedIn string
-	NeedsSourceIP  bool          // the decisions depend on the tester's address
-	JWTRules       []object      // the issuer and the keys have defaults
-	Base           matrixRequest // defaults for the requests
+	// Edition counts the times that cases were added before this one was. A matrix
+	// of an earlier edition lacks the case, and must still pass.
+	Edition       int
+	NeedsSourceIP bool          // the decisions depend on the tester's address
+	JWTRules      []object      // the issuer and the keys have defaults
+	Base          matrixRequest // defaults for the requests
 
 	// Fields lists policy fields and condition keys that mean the same. Each is
 	// tested in an ALLOW, and negated in a DENY. Unless Brief is set, the first
@@ -50,6 +53,9 @@ type matrixPolicy struct {
 	Action          string
 	Rules           []object
 	DryRun, Gateway bool
+	OmitsAction     bool     // it relies on the default, which is ALLOW
+	Annotations     object   // only without DryRun
+	TargetRefs      []object // by default, the case's Service
 }
 
 // A matrixRequest lists how a request differs from "GET /" to port 80.

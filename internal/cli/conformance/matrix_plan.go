@@ -53,17 +53,31 @@ func (p *TestRequestPlan) matrixCaseFor(service string) *matrixCase {
 	return nil
 }
 
-// addMissingFeatures lists the features that the installed matrix lacks.
+// addMissingFeatures lists the cases that the installed matrix lacks. services are
+// the names of the installed Services.
 func (p *TestRequestPlan) addMissingFeatures(services []string) {
+	edition := 0
+	for _, name := range services {
+		if c := p.matrixCaseFor(name); c != nil {
+			edition = max(edition, c.Edition)
+		}
+	}
 	namespace, _, _ := strings.Cut(p.WaypointGatewayName, "/")
 	for _, c := range p.matrix.cases {
-		if name := "Service/" + namespace + "/" + GeneratedResourceNamePrefix + c.Name; !slices.Contains(services, name) {
-			reason := "this part of the matrix is not installed"
-			if c.Since != "" {
-				reason += "; it requires Istio " + c.Since
-			}
-			p.addOmittedRequests(name, reason, 0)
+		name := "Service/" + namespace + "/" + GeneratedResourceNamePrefix + c.Name
+		if slices.Contains(services, name) {
+			continue
 		}
+		omitted := OmittedRequests{Service: name, isNewCase: c.Edition > edition}
+		switch {
+		case omitted.isNewCase:
+			omitted.Reason = `the installed matrix is older than these cases; to add them, apply the output of "waypoint conformance matrix" again`
+		case c.Since != "":
+			omitted.Reason = "this part of the matrix is not installed; it requires Istio " + c.Since
+		default:
+			omitted.Reason = "this part of the matrix is not installed"
+		}
+		p.OmittedRequests = append(p.OmittedRequests, omitted)
 	}
 }
 

@@ -272,7 +272,7 @@ func reportOfEverything() *Report {
 		results = append(results, r)
 	}
 	return NewReport(Findings{
-		Plan:    &TestRequestPlan{OmittedRequests: []OmittedRequests{{"omitted", "a reason", 2}}},
+		Plan:    &TestRequestPlan{OmittedRequests: []OmittedRequests{{Service: "omitted", Reason: "a reason", Count: 2}}},
 		Results: results,
 		Rules: []RuleResult{
 			{Service: "a", Status: RulesProved, OtherRules: []string{"dry"}},
