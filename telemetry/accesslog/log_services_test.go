@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
@@ -32,6 +33,12 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 	logs := mustCompileLoggers(t, s, httpALSLoggerJSON, tcpALSLoggerJSON)
 	r := sampleRecord()
 	logs.Log(&r)
+	// Close waits only a second for the service to read its entries.
+	testutil.WaitFor(t, "both entries", func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return len(c.httpEntries) > 0 && len(c.tcpEntries) > 0
+	})
 	s.Close(t.Context())
 
 	c.mu.Lock()

@@ -73,7 +73,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 		}, `"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := NewProvider(testOptions(collectorDialerTo(c.start(&partialSuccessCollector{t: t}))))
+			p := newSingleBatchProvider(c.start(&partialSuccessCollector{t: t}))
 			tr := newTracer(t, p, otelTracingJSON(c.config))
 			for range 10 {
 				s := tr.Start(headerMap{}, Sampled)

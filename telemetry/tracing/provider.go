@@ -66,6 +66,8 @@ type Counts struct {
 type Provider struct {
 	opts       Options
 	spanCounts delivery.Counts
+	// flushInterval is the longest time that a span waits for its batch to fill.
+	flushInterval time.Duration
 
 	mu                sync.Mutex
 	exporters         map[string]*refCountedSpanExporter
@@ -81,7 +83,12 @@ func NewProvider(o Options) *Provider {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Provider{opts: o, exporters: map[string]*refCountedSpanExporter{}, lastWarningTimes: map[string]time.Time{}}
+	return &Provider{
+		opts:             o,
+		flushInterval:    time.Second,
+		exporters:        map[string]*refCountedSpanExporter{},
+		lastWarningTimes: map[string]time.Time{},
+	}
 }
 
 // Counts returns the current delivery counters, for export as metrics.
@@ -98,28 +105,25 @@ type spanExporter struct {
 	exportTimeout time.Duration
 }
 
-// newSpanQueue returns a queue that sends spans in batches through the given
-// exporter. size is the maximum number of queued spans.
+// newSpanQueue returns a queue that sends spans in batches through out.
 //
 // A batch holds at most 500 spans or 2 MiB, which is half the default message
 // limit of a gRPC server. One client's long headers therefore cannot make the
 // collector reject other clients' spans. Batches are filled up to these limits
 // while spans are waiting, because a round trip to the collector takes tens of
 // milliseconds on a busy proxy.
-func newSpanQueue(
-	out *spanExporter, size int, counts *delivery.Counts, log *slog.Logger,
-) *delivery.Queue[finishedSpan] {
+func (p *Provider) newSpanQueue(out *spanExporter, log *slog.Logger) *delivery.Queue[finishedSpan] {
 	return delivery.NewQueue(delivery.QueueOptions[finishedSpan]{
 		Send:    out.sendBatch,
 		Close:   out.close,
 		Size:    finishedSpan.sizeBytes,
 		Timeout: out.exportTimeout,
-		Buffer:  delivery.Load{Items: size, Bytes: 16 << 20},
+		Buffer:  delivery.Load{Items: p.opts.Queue, Bytes: 16 << 20},
 		Batch:   delivery.Load{Items: spanBatchSize, Bytes: 2 << 20},
 		Message: delivery.Load{Items: 500, Bytes: 2 << 20},
-		Flush:   time.Second,
+		Flush:   p.flushInterval,
 		Idle:    5 * time.Minute,
-		Counts:  counts,
+		Counts:  &p.spanCounts,
 		Losses:  delivery.LossLogger{Log: log, What: "spans", Where: "the trace collector"},
 	})
 }
@@ -155,7 +159,7 @@ func (p *Provider) acquireExporter(
 			return nil, err
 		}
 		log := p.opts.Log.With("provider", c.GetName(), "cluster", collectorCluster(c.GetTypedConfig()))
-		e = &refCountedSpanExporter{Queue: newSpanQueue(out, p.opts.Queue, &p.spanCounts, log), configKey: key}
+		e = &refCountedSpanExporter{Queue: p.newSpanQueue(out, log), configKey: key}
 		p.exporters[key] = e
 	}
 	e.refCount++

@@ -294,7 +294,7 @@ func TestOTLPExportOverGRPC(t *testing.T) {
 	t.Setenv("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "3")
 	addr, recv := serveOTLP(t)
 
-	p := NewProvider(testOptions(collectorDialerTo(addr)))
+	p := newSingleBatchProvider(addr)
 	tr := newTracer(t, p,
 		otelTracingJSON(
 			`"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|4317||otel.obs.svc.cluster.local"},"initial_metadata":[{"key":"X-Key","value":"k"}]}`))
@@ -340,7 +340,7 @@ func TestOTLPExportOverHTTP(t *testing.T) {
 		w.Header().Set("Content-Type", "application/x-protobuf")
 	}))
 	defer srv.Close()
-	p := NewProvider(testOptions(collectorDialerTo(srv.Listener.Addr().String())))
+	p := newSingleBatchProvider(srv.Listener.Addr().String())
 	tr := newTracer(t, p,
 		otelTracingJSON(
 			`"http_service":{"http_uri":{"uri":"http://otel.example.com/v1/traces","cluster":"c","timeout":"3s"},"request_headers_to_add":[{"header":{"key":"X-Key","value":"k"}}]}`))

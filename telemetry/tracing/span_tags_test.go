@@ -75,7 +75,7 @@ func TestClientDisconnectIsNotServerFailure(t *testing.T) {
 // UTF-8 from a client does not cause the rest of its batch to be lost.
 func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
 	addr, recv := serveOTLP(t)
-	p := NewProvider(testOptions(collectorDialerTo(addr)))
+	p := newSingleBatchProvider(addr)
 	tr := newTracer(t, p, strings.Replace(otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`), "{",
 		`{"operation":"to %REQ(X-USER)%",`, 1))
 	for _, user := range []string{"alice", "b\xffb"} {

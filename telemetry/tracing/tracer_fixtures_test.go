@@ -213,3 +213,11 @@ func closeProvider(t *testing.T, p *Provider) {
 	defer cancel()
 	p.Close(ctx)
 }
+
+// newSingleBatchProvider returns a Provider that sends its few spans to addr in one batch,
+// when it is closed. A pause of the test cannot split that batch.
+func newSingleBatchProvider(addr string) *Provider {
+	p := NewProvider(testOptions(collectorDialerTo(addr)))
+	p.flushInterval = time.Hour
+	return p
+}
