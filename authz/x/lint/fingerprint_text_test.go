@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
@@ -101,6 +102,7 @@ func TestFingerprintsOfPitfalls(t *testing.T) {
 			"so istiod removes that field and the rule matches identities from any trust domain.",
 	} {
 		found := lintManifest(t, "in.yaml", ambient+pod+shopPolicy("p", spec))
+		found = findingsOf(found, istio.TrapIDs()...)
 		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.Severity == lint.Warning })
 		if i < 0 || found[i].FingerprintText != want {
 			t.Errorf("%s: findings = %#v, want a warning with the FingerprintText %q", spec, found, want)

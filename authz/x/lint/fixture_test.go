@@ -18,7 +18,7 @@ import (
 )
 
 // TestRuleFixtures runs the fixture named after each lint rule. A fixture has a
-// description, an input with the error (section "bad"), the expected findings
+// description, an input with the error (section "bad"), the rule's findings
 // ("findings"), and an input for which the rule must report nothing ("good").
 func TestRuleFixtures(t *testing.T) {
 	files := 0
@@ -28,9 +28,9 @@ func TestRuleFixtures(t *testing.T) {
 		if errors.Is(err, fs.ErrNotExist) && slices.Contains(istio.TrapIDs(), rule.ID) {
 			continue // package istio has the fixtures
 		}
+		files++
 		t.Run(rule.ID, func(t *testing.T) {
 			testutil.NoError(t, err)
-			files++
 			runRuleFixture(t, rule.ID, file, string(raw))
 		})
 	}
@@ -52,8 +52,8 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 			t.Errorf("unexpected finding in the good manifest: %v", f)
 		}
 	}
-	got := in.Description + "-- bad --\n" + in.Text("bad") + "-- findings --\n" + formatFindings(bad) + "-- good --\n" +
-		in.Text("good")
+	got := in.Description + "-- bad --\n" + in.Text("bad") + "-- findings --\n" + formatFindings(findingsOf(bad, id)) +
+		"-- good --\n" + in.Text("good")
 	golden.Check(t, file, got)
 }
 

@@ -84,7 +84,7 @@ func TestFindingsAboutTargets(t *testing.T) {
 	notInMesh := object("v1", "Namespace", "name: shop, labels: {istio.io/dataplane-mode: none}", "") + pod
 	waypointPod := object("v1", "Pod", "name: w, namespace: shop, labels: {"+ofWaypoint+"}", "")
 	homelessPod := moved("", renamed("job", pod))
-	lintRun{disabled: "around-waypoint"}.check(t, []findingsCase{
+	lintRun{}.check(t, []findingsCase{
 		{service + on(onServiceNamed("mail")), ""},
 		{service + on(onServiceNamed("cart-canary")), "warning" + missing},
 		{service + on(onServiceNamed("ca")), "warning" + missing},
@@ -144,10 +144,10 @@ func TestFindingsAboutTargets(t *testing.T) {
 		{complete + waypointPod + shopLogin(onLabels(ofWaypoint)), "error selects-waypoint selector"},
 		{shopLogin(onClass), "error gatewayclass-outside-root targetRefs[0]"},
 	})
-	lintRun{disabled: "target-missing"}.check(t, []findingsCase{
+	lintRun{silent: "target-missing", disabled: "target-missing"}.check(t, []findingsCase{
 		{service + on(onServiceNamed("kart")) + shopLogin(onServiceNamed("kart")), ""},
 	})
-	lintRun{disabled: "around-waypoint", complete: wholeCluster}.check(t, []findingsCase{
+	lintRun{silent: "waypoint-unused", complete: wholeCluster}.check(t, []findingsCase{
 		{complete + on(onServiceNamed("mail")), "warning" + missing},
 		{ambient + on(onService), "warning" + missing},
 		{ambient + on(onGatewayNamed("waypoint")), "error gateway-missing targetRefs[0].name"},
@@ -164,7 +164,7 @@ func TestFindingsAboutTargets(t *testing.T) {
 	})
 
 	// If the Namespace's labels are not confirmed, an unused waypoint or a script suggests one more.
-	run := lintRun{disabled: "around-waypoint", complete: []manifest.Extent{{Kind: "Service"}, {Kind: "Gateway"}}}
+	run := lintRun{silent: "waypoint-unused target-missing", complete: []manifest.Extent{{Kind: "Service"}, {Kind: "Gateway"}}}
 	otherVendor := enrolled + service + strings.Replace(waypoint, "istio-waypoint", "vendor", 1)
 	run.check(t, []findingsCase{
 		{ambient + service + on(onService), "error" + noWaypoint},
@@ -202,7 +202,7 @@ func TestFindingsAboutEnforcement(t *testing.T) {
 	excluding := withMetadata(`annotations: {traffic.sidecar.istio.io/excludeInboundPorts: "5432"}`, pod)
 	withoutSelector := strings.Replace(service, "selector: {app: cart}, ", "", 1)
 	twoTargets := "targetRefs: [{kind: Service, name: cart}, {kind: Service, name: mail}], "
-	lintRun{disabled: "around-waypoint not-at-waypoint waypoint-denied only-exceptions"}.check(t, []findingsCase{
+	lintRun{}.check(t, []findingsCase{
 		{service + pod + renamed("b", pod) + allow(port8080), "warning port-not-of-service ports[0]: 80"},
 		{service + allow(to(`notPorts: ["8080"]`)), "warning port-not-of-service notPorts[0]"},
 		{strings.Replace(service, "5432", "5432, targetPort: 8080", 1) + pod + allow(port8080),
@@ -273,7 +273,7 @@ func TestFindingsAboutEnforcement(t *testing.T) {
 	const duplicate = "info duplicate-value namespaces[1]: remove it"
 	const optOut = "sidecar.istio.io/inject: 'false', istio.io/dataplane-mode: ambient"
 	inner := from(`namespaces: ["w*b", web]`)
-	lintRun{disabled: "wide-namespace audit-alone"}.check(t, []findingsCase{
+	lintRun{}.check(t, []findingsCase{
 		{policy(onIngress, inner), duplicate},
 		{sidecars + policy("", inner), duplicate},
 		{policy("action: AUDIT, ", inner), duplicate},
@@ -293,7 +293,7 @@ func TestFindingsAboutProviders(t *testing.T) {
 	providers := meshConfig("extensionProviders: [{name: a, envoyExtAuthzHttp: {service: a.example, port: 1}}, " +
 		"{name: b, envoyExtAuthzGrpc: {service: b.example, port: 1}}, {name: log, envoyFileAccessLog: {}}]")
 	const conflict = "error custom-providers provider.name"
-	lintRun{disabled: "not-at-waypoint jwt-without-authentication"}.check(t, []findingsCase{
+	lintRun{}.check(t, []findingsCase{
 		{providers + custom("a", onService, get) + custom("b", onServiceNamed("mail"), get), ""},
 		{providers + custom("log", onService, get), "error custom-provider provider.name"},
 		{meshConfig("trustDomain: corp") + custom("a", onService, get), ""},
@@ -319,7 +319,7 @@ func TestFindingsAboutTokens(t *testing.T) {
 	)
 	requires := func(target string) string { return shopPolicy("p", target+rules(from(`requestPrincipals: ["*"]`))) }
 	onWaypoint := onGatewayNamed("waypoint")
-	lintRun{disabled: "not-at-waypoint around-waypoint"}.check(t, []findingsCase{
+	lintRun{}.check(t, []findingsCase{
 		{requires(onService), "info?" + unverified},
 		{enrolled + waypoint + httpService + requires(onService), "info" + unverified},
 		{requires(onService) + shopLogin(onServiceNamed("mail")), unpaired},

@@ -15,7 +15,7 @@ func TestFindingsAboutValues(t *testing.T) {
 	principals := func(list string) string { return allow(from("principals: [" + list + "]")) }
 	ranges := func(list string) string { return allow(when("destination.ip", "values: ["+list+"]")) }
 	corp := meshConfig("trustDomain: corp")
-	lintRun{disabled: "only-exceptions jwt-without-authentication path-bypass"}.check(t, []findingsCase{
+	lintRun{silent: "wide-namespace wide-principal range-form"}.check(t, []findingsCase{
 		{paths(`"/a/{*}/b", "/b/{**}", "/c/*", "/d-*", "*.js", /e, "/f:g/:1", /h//i`), ""},
 		{paths(`"/*"`) + deny(to(`paths: ["/a*"]`)), ""},
 		{allow(to(`notPaths: ["/a*"]`)), ""},
@@ -84,7 +84,7 @@ func TestFindingsAboutValues(t *testing.T) {
 		{allow(`{when: [{key: connection.sni, values: [a]}, {key: source.namespace, values: [b, ns/a]}]}`),
 			"error name-form when[1].values[1]: a"},
 	})
-	lintRun{disabled: "only-exceptions header-name duplicate-value"}.check(t, []findingsCase{
+	lintRun{}.check(t, []findingsCase{
 		{deny(to(`paths: [/, "/*", "*", /a]`)), ""},
 		{deny(to("notPaths: [/a]")), ""},
 		{deny(when("request.headers[:path]", "values: [/a]")), ""},
@@ -107,7 +107,7 @@ func TestFindingsAboutLayout(t *testing.T) {
 	web, get, sni := from("namespaces: [web]"), to("methods: [GET]"), when("connection.sni", "values: [a]")
 	both := func(a, b string) string { return strings.TrimSuffix(a, "}") + ", " + b[1:] }
 	other := func(all ...string) string { return shopPolicy("q", onService+rules(all...)) }
-	lintRun{disabled: "path-bypass shadowed-rule perhaps-shadowed not-at-waypoint"}.check(t, []findingsCase{
+	lintRun{}.check(t, []findingsCase{
 		{allow(web, "{}", get), ""},
 		{allow(both(web, get), get), ""},
 		{allow(web, from("namespaces: [dev]"), sni), "warning rules-or-trap rules[2]"},
@@ -153,9 +153,7 @@ func TestSeverityOfOverlap(t *testing.T) {
 	sources := func(wide, narrow string) string { return deny(from(wide), from(narrow)) }
 	operations := func(wide, narrow string) string { return deny(to(wide), to(narrow)) }
 	aliases := meshConfig("trustDomain: corp, trustDomainAliases: [old]")
-	const noise = "path-bypass host-port header-name header-bypass jwt-without-authentication " +
-		"wide-namespace wide-principal rules-or-trap"
-	lintRun{disabled: noise}.check(t, []findingsCase{
+	lintRun{}.check(t, []findingsCase{
 		{sources(`principals: ["*"]`, "namespaces: [web]"), evident},
 		{sources("namespaces: [web]", `principals: ["cluster.local/ns/web/*"]`), evident},
 		{sources("namespaces: [web]", `principals: ["*/ns/web/sa/front"]`), notEvident},
@@ -218,7 +216,7 @@ func TestSeverityOfOverlap(t *testing.T) {
 			"info duplicate-value hosts[1]: remove it; info duplicate-value hosts[3]: remove it"},
 	})
 	const cancel = " exceptions-cancel-out rules[1].to[0].operation.notPaths"
-	lintRun{disabled: noise + " perhaps-shadowed"}.check(t, []findingsCase{
+	lintRun{disabled: "perhaps-shadowed"}.check(t, []findingsCase{
 		{deny(to("notPaths: [/a]"), to("notPaths: [/b]"), to("notPaths: [/c]")), "warning" + cancel},
 		{deny(to(`notPaths: ["*.a"]`), to(`notPaths: ["*.b"]`), to(`notPaths: ["*.c"]`)), "info" + cancel},
 		{operations(`notPaths: ["*.a", /a]`, `notPaths: ["*.b"]`), "info" + cancel},
@@ -246,5 +244,5 @@ func TestOverlapLimit(t *testing.T) {
 		"to: [" + entries(`{operation: {ports: ["%d"]}}`, 20) + "]}")
 	overLimit := atLimit + shopPolicy("q", onService+allowsWeb)
 	lintRun{}.check(t, []findingsCase{{atLimit, ""}, {overLimit, "info overlap-limit rules"}})
-	lintRun{disabled: "perhaps-shadowed"}.check(t, []findingsCase{{overLimit, ""}})
+	lintRun{silent: "overlap-limit", disabled: "perhaps-shadowed"}.check(t, []findingsCase{{overLimit, ""}})
 }

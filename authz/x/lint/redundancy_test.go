@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/findingid"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -55,6 +56,7 @@ func TestRulesInIndependentDirectoriesAreNotRedundant(t *testing.T) {
 			}, manifest.Options{})
 			testutil.NoError(t, err)
 			found := lint.Check(set, lint.Options{DirsAreDeployedSeparately: c.several})
+			found = findingsOf(found, findingid.ShadowedRule, findingid.DenyCoversAllow)
 			if len(found) != 1 || found[0].RuleID != rule || found[0].Severity != c.want || found[0].Fix != "" {
 				t.Errorf("%+v: findings = %v, want only %s, without a fix", c, found, rule)
 			}

@@ -43,14 +43,18 @@ func meshConfig(settings string) string {
 		"data: {mesh: '{" + settings + "}'}}\n"
 }
 
-// A lintRun says how to lint the inputs of a table.
+// A lintRun says how to lint the inputs of a table. A table sees only the findings
+// of the rules that its cases name, so that a new rule does not affect it.
 type lintRun struct {
-	disabled string              // IDs of lint rules, separated by spaces
+	// silent lists further rules that the table sees, and that must report nothing.
+	// disabled lists the rules to turn off. Both separate IDs with spaces.
+	silent, disabled string
+
 	complete []manifest.Extent   // what a cluster has confirmed
 	prepare  func(*manifest.Set) // adds what only a directory can have
 }
 
-// A findingsCase lists all findings for an input, separated by "; ". Each has the
+// A findingsCase lists the findings for an input, separated by "; ". Each has the
 // form "SEVERITY RULE FIELD: FIX". A question mark after the severity stands for a
 // message that starts with a caveat, which is part of the fingerprint.
 type findingsCase struct{ input, want string }
@@ -60,6 +64,17 @@ var usualFieldPrefix = regexp.MustCompile(`^spec\.(rules\[0\]\.((from|to)\[0\]\.
 
 func (run lintRun) check(t *testing.T, cases []findingsCase) {
 	t.Helper()
+	ids := strings.Fields(run.silent)
+	for _, c := range cases {
+		for finding := range strings.SplitSeq(c.want, "; ") {
+			if words := strings.Fields(finding); len(words) > 1 {
+				ids = append(ids, words[1])
+			}
+		}
+	}
+	if len(ids) == 0 {
+		t.Fatal("the table names no rule, so it checks nothing")
+	}
 	for _, c := range cases {
 		set, err := manifest.Read([]manifest.SourceFile{{Name: "in.yaml", Data: []byte(c.input)}},
 			manifest.Options{Coverage: manifest.Coverage{Complete: run.complete}})
@@ -68,7 +83,8 @@ func (run lintRun) check(t *testing.T, cases []findingsCase) {
 			run.prepare(set)
 		}
 		var all []string
-		for _, f := range lint.Check(set, lint.Options{DisabledRules: strings.Fields(run.disabled)}) {
+		found := lint.Check(set, lint.Options{DisabledRules: strings.Fields(run.disabled)})
+		for _, f := range findingsOf(found, ids...) {
 			text := string(f.Severity)
 			if strings.HasPrefix(f.Message, "The input may be incomplete") {
 				text += "?"
@@ -86,6 +102,11 @@ func (run lintRun) check(t *testing.T, cases []findingsCase) {
 			t.Errorf("findings = %q, want %q; input:\n%s", got, c.want, c.input)
 		}
 	}
+}
+
+// findingsOf returns the findings of the given rules.
+func findingsOf(all []lint.Finding, ids ...string) []lint.Finding {
+	return slices.DeleteFunc(slices.Clone(all), func(f lint.Finding) bool { return !slices.Contains(ids, f.RuleID) })
 }
 
 // A verdictCase says what one rule must report for an input: nothing, or a finding
@@ -254,6 +275,7 @@ func TestFixesKeepMeaning(t *testing.T) {
 		`paths: [".*/cart"]`:            "",
 	} {
 		findings := lintManifest(t, "p.yaml", shopPolicy("p", onService+"rules: [{to: [{operation: {"+mistake+"}}]}]"))
+		findings = findingsOf(findings, findingid.PathRegex)
 		if len(findings) != 1 || findings[0].Fix != want {
 			t.Errorf("%s: findings:\n%swant one with the fix %q", mistake, formatFindings(findings), want)
 		}
