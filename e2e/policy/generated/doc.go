@@ -14,6 +14,9 @@
 // "waypoint authz" on the same manifests, and [Shrink] reduces a mesh on which
 // the two disagree.
 //
+// The tests of the guides use the same reference on one fixed mesh. They follow a
+// guide, and then try every way into its Services and pods.
+//
 // By default, the tests check a few meshes. MESHES sets their number, and SEED
 // the first seed:
 //

@@ -28,6 +28,8 @@ type Request struct {
 	Identity string
 	Port     int
 	TCP      bool
+	// GRPC makes an HTTP request a gRPC call, over HTTP/2.
+	GRPC bool
 
 	Method, Host, Path string
 	Header             http.Header

@@ -158,6 +158,10 @@ func report(conn net.Conn, a arrival) {
 		if err != nil {
 			return
 		}
+		if r.Method == "PRI" {
+			reportGRPC(conn, in, a)
+			return
+		}
 		_, _ = io.Copy(io.Discard, r.Body)
 		a.Host = r.Host
 		a.Path = r.RequestURI
@@ -211,6 +215,9 @@ func exchange(tunnel net.Conn, f *flow) (arrival string, status int) {
 		fmt.Fprint(tunnel, ping)
 		arrival, _ = in.ReadString('\n') // empty if the connection is closed
 		return arrival, 0
+	}
+	if f.GRPC {
+		return exchangeGRPC(tunnel, f)
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nhost: %s\r\ncontent-length: 0\r\n", f.Method, f.Path, f.Host)
