@@ -75,6 +75,20 @@ func (sk *Skipped) MeshDigest() [sha256.Size]byte {
 	return sha256.Sum256(append([]byte(sk.context), sk.evidence()...))
 }
 
+// IsHelmChart reports whether Helm must render the input.
+func (sk *Skipped) IsHelmChart() bool { return strings.Contains(sk.Step(), helmCommand) }
+
+// helmCommand is part of each step that renders a chart.
+const helmCommand = "helm template"
+
+// MayAffect reports whether sk may affect one of targets, or any policy if none is given.
+func (s *Set) MayAffect(sk *Skipped, targets ...istio.Object) bool {
+	if len(targets) == 0 {
+		return sk.Impact >= ImpactUnknown
+	}
+	return slices.ContainsFunc(targets, func(o istio.Object) bool { return s.MayAffectTarget(sk, o) })
+}
+
 // A variable is a ${...} placeholder in the files of a deployment. The deployment
 // is empty for one that a ConfigMap may set anywhere.
 type variable struct{ deployment, name string }
@@ -238,7 +252,7 @@ func textDefinesIstioPolicies(text []byte) bool {
 
 // addSkipped adds an entry, whose content is text, to Set.SkippedInputs.
 func (r *manifestReader) addSkipped(skipped Skipped, text []byte, e evidence) {
-	if strings.Contains(skipped.Reason, "helm template") && skipped.Rendering.Step == "" {
+	if strings.Contains(skipped.Reason, helmCommand) && skipped.Rendering.Step == "" {
 		path := cmp.Or(chartOf(skipped.File), skipped.File)
 		if isPackagedChart(path) {
 			path = cmp.Or(enclosingChart(path), path)

@@ -35,7 +35,7 @@ func (c *comparison) findBroadRules(change *DecisionChange) (all []BroadRule) {
 	// A DENY policy or another identity may have kept requests from the unedited entries.
 	onlyEdited := change.Before.DecidingRule.IsZero()
 	for _, rule := range c.newlyAllowingRules(change) {
-		entries := c.is.allowEntries(rule)
+		entries := c.after.allowEntries(rule)
 		described := entries
 		if edited := c.withoutOldEntries(entries); onlyEdited && len(edited) > 0 {
 			described = edited
@@ -56,8 +56,8 @@ func (c *comparison) findBroadRules(change *DecisionChange) (all []BroadRule) {
 func (c *comparison) newlyAllowingRules(change *DecisionChange) (all []authz.Source) {
 	for i := range change.sampleRequests {
 		q := &change.sampleRequests[i]
-		old := c.was.allowingRules(q, true)
-		for _, rule := range c.is.allowingRules(q, false) {
+		old := c.before.allowingRules(q, true)
+		for _, rule := range c.after.allowingRules(q, false) {
 			if !slices.Contains(old, rule) && !slices.Contains(all, rule) {
 				all = append(all, rule)
 			}
@@ -106,7 +106,7 @@ func (ev *evaluator) allowEntries(rule authz.Source) []dnf.ExpandedRule {
 func (c *comparison) withoutOldEntries(entries []dnf.ExpandedRule) []dnf.ExpandedRule {
 	if c.oldEntries == nil {
 		c.oldEntries = map[policyEntry]bool{}
-		for _, entry := range dnf.ExpandRules(c.was.enforcedPolicies) {
+		for _, entry := range dnf.ExpandRules(c.before.enforcedPolicies) {
 			c.oldEntries[newPolicyEntry(&entry)] = true
 		}
 	}
@@ -116,10 +116,13 @@ func (c *comparison) withoutOldEntries(entries []dnf.ExpandedRule) []dnf.Expande
 }
 
 // A policyEntry identifies a combination of a from and a to entry, wherever it is in its policy.
-type policyEntry struct{ policy, constraints string }
+type policyEntry struct {
+	policy      policyKey
+	constraints string
+}
 
 func newPolicyEntry(entry *dnf.ExpandedRule) policyEntry {
-	return policyEntry{policyKey(*entry.Policy()), entry.DeduplicationKey()}
+	return policyEntry{keyOf(*entry.Policy()), entry.DeduplicationKey()}
 }
 
 // broadestMatches returns the unlimited attributes of each of entries, except those that

@@ -17,21 +17,21 @@ import (
 // policies of its backend deny. Such a request may be allowed on both sides, so
 // its decision does not show the change.
 
-// bypassedWaypoint returns the waypoint of the Service that a route on w leads
-// to, if w skips that Service's policies. Otherwise it returns nil.
-func (ev *evaluator) bypassedWaypoint(called istio.Object, w *proxypath.ProxySequence) *proxypath.Proxy {
-	passesWaypoint := len(w.Proxies) > 0 && w.Proxies[0].Enforcer == istio.ByWaypoint
+// bypassedWaypoint returns the waypoint of the Service that a route on path leads
+// to, if path skips that Service's policies. Otherwise it returns nil.
+func (ev *evaluator) bypassedWaypoint(called istio.Object, path *proxypath.ProxySequence) *proxypath.Proxy {
+	passesWaypoint := len(path.Proxies) > 0 && path.Proxies[0].Enforcer == istio.ByWaypoint
 	switch {
-	case w.Backend.Name == "":
+	case path.Backend.Name == "":
 		return nil
-	case passesWaypoint && (w.Backend == called || isSubset(ev.Manifests, w.Backend, called)):
+	case passesWaypoint && (path.Backend == called || isSubset(ev.Manifests, path.Backend, called)):
 		return nil
-	case !passesWaypoint && !isAtGateway(w.Rules[0]):
+	case !passesWaypoint && !isAtGateway(path.Rules[0]):
 		return nil // a sidecar bypasses the waypoint without a route too
 	}
 	o := ev.pathOptions
-	o.TargetName = manifest.ObjectName(w.Backend)
-	o.Port = w.BackendPort
+	o.TargetName = manifest.ObjectName(path.Backend)
+	o.Port = path.BackendPort
 	o.Waypoint = ""
 	o.Anonymous = false
 	plan, err := ev.PossibleProxyPaths(o)
@@ -116,17 +116,17 @@ func (ev *evaluator) deliveries(q *query.Query) []delivery {
 
 // describeNewBypass returns how q reaches a Service that would deny it, or "" if
 // it does not, or if it did so before.
-func describeNewBypass(q *query.Query, was, is *evaluator) string {
-	for _, d := range is.deliveries(q) {
-		result, err := is.EvaluateAt(d.waypoint, d.request)
+func (c *comparison) describeNewBypass(q *query.Query) string {
+	for _, d := range c.after.deliveries(q) {
+		result, err := c.after.EvaluateAt(d.waypoint, d.request)
 		if err != nil {
-			is.err = err
+			c.after.err = err
 			return ""
 		}
 		isSame := func(o delivery) bool {
-			return o.request.String() == d.request.String() && isSameBackend(was, is, o.path, d.path)
+			return o.request.String() == d.request.String() && c.isSameBackend(o.path, d.path)
 		}
-		if result.Decision() == proxypath.Deny && !slices.ContainsFunc(was.deliveries(q), isSame) {
+		if result.Decision() == proxypath.Deny && !slices.ContainsFunc(c.before.deliveries(q), isSame) {
 			return fmt.Sprintf("%s sends it to %s, whose policies would deny it (%s) but do not apply on this path",
 				d.path.Rules[len(d.path.Rules)-1].Route, manifest.ObjectName(d.path.Backend),
 				outcomeOf(proxypath.Deny, &result).DecidedBy)
@@ -137,14 +137,14 @@ func describeNewBypass(q *query.Query, was, is *evaluator) string {
 
 // isSameBackend reports whether two paths lead to the same Service, which may have
 // been renamed.
-func isSameBackend(was, is *evaluator, before, after *proxypath.ProxySequence) bool {
+func (c *comparison) isSameBackend(before, after *proxypath.ProxySequence) bool {
 	return before.Backend == after.Backend ||
-		(is.Manifests.Service(before.Backend) == nil && was.Manifests.Service(after.Backend) == nil)
+		(c.after.Manifests.Service(before.Backend) == nil && c.before.Manifests.Service(after.Backend) == nil)
 }
 
-// newBypasses is like [describeNewBypass] for all requests of f. It contrasts each
+// newBypasses is like [comparison.describeNewBypass] for all requests of class. It pairs each
 // path that skips a waypoint with the same path through that waypoint.
-func (pr *prover) newBypasses(f *flow) (all []*contrast, err error) {
+func (pr *prover) newBypasses(class *requestClass) (all []*casePair, err error) {
 	if !pr.bypasses {
 		return nil, nil
 	}
@@ -156,20 +156,20 @@ func (pr *prover) newBypasses(f *flow) (all []*contrast, err error) {
 		return v
 	}
 	old := map[string][]proxypath.Case{}
-	for _, one := range f.cases[oldSide] {
-		if pr.was.findsBypasses && pr.was.bypassedWaypoint(pr.was.plans[0].Destination, one.ProxySequence) != nil {
-			key := fmt.Sprint(received(&one))
+	for _, one := range class.cases.Before {
+		if pr.before.findsBypasses && pr.before.bypassedWaypoint(pr.before.destination(), one.ProxySequence) != nil {
+			key := received(&one).Key()
 			old[key] = append(old[key], one)
 		}
 	}
-	for _, one := range f.cases[newSide] {
-		waypoint := pr.is.bypassedWaypoint(pr.is.plans[0].Destination, one.ProxySequence)
+	for _, one := range class.cases.After {
+		waypoint := pr.after.bypassedWaypoint(pr.after.destination(), one.ProxySequence)
 		if waypoint == nil {
 			continue
 		}
 		var delivered []solver.Formula
-		for _, o := range old[fmt.Sprint(received(&one))] {
-			if isSameBackend(pr.was, pr.is, o.ProxySequence, one.ProxySequence) {
+		for _, o := range old[received(&one).Key()] {
+			if pr.isSameBackend(o.ProxySequence, one.ProxySequence) {
 				delivered = append(delivered, o.When)
 			}
 		}
@@ -177,16 +177,16 @@ func (pr *prover) newBypasses(f *flow) (all []*contrast, err error) {
 		if wasDelivered {
 			continue
 		}
-		skipped, _, err := pr.is.model.Gate([]proxypath.Proxy{*waypoint}, 0, received(&one))
+		skipped, _, err := pr.after.model.Gate([]proxypath.Proxy{*waypoint}, 0, received(&one))
 		if err != nil {
 			return nil, err
 		}
 		guarded := one
 		guarded.Gate = s.Join(one.Gate, skipped)
-		all = append(all, &contrast{
-			flow:  f,
-			cases: [2]proxypath.Case{guarded, one},
-			when:  s.And(one.When, -s.Or(delivered...), -skipped.Passes(), s.Or(f.senders...)),
+		all = append(all, &casePair{
+			class: class,
+			cases: Pair[proxypath.Case]{guarded, one},
+			when:  s.And(one.When, -s.Or(delivered...), -skipped.Passes(), s.Or(class.members...)),
 		})
 	}
 	return all, nil

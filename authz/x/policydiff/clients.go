@@ -13,6 +13,29 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
+// GroupClients returns the identities of the workloads and gateways in both
+// sets, for [Options.Clients]. podMode is the option DefaultPodMode.
+func GroupClients(before, after *manifest.Set, podMode istio.Mode) [][]string {
+	key := func(identity string) Pair[string] {
+		return Pair[string]{proxypath.ClientKey(before, identity, podMode), proxypath.ClientKey(after, identity, podMode)}
+	}
+	groups := [][]string{nil}
+	index := map[Pair[string]]int{key(""): 0}
+	for _, identity := range proxypath.ClientIdentities(before, after) {
+		k := key(identity)
+		if _, ok := index[k]; !ok {
+			index[k] = len(groups)
+			groups = append(groups, nil)
+		}
+		groups[index[k]] = append(groups[index[k]], identity)
+	}
+	// Any generated identity stands for clients that behave like an unknown one.
+	if len(groups) == 1 {
+		return nil
+	}
+	return groups
+}
+
 // An AccountChange is a client whose identity differs between two revisions.
 type AccountChange struct {
 	Before, After string // without the spiffe:// prefix
@@ -32,21 +55,16 @@ func AccountChanges(before, after *manifest.Set) []AccountChange {
 	}
 	renames := Renames(before, after)
 	// A workload with conflicting definitions has several accounts.
-	accounts := func(set *manifest.Set) map[[2]string][]string {
-		out := map[[2]string][]string{}
-		for i := range set.Mesh.Workloads {
-			w := &set.Mesh.Workloads[i]
-			key := [2]string{w.Namespace, w.Name}
-			out[key] = append(out[key], w.ServiceAccount)
-		}
-		return out
+	oldAccounts := map[istio.Object][]string{}
+	for i := range before.Mesh.Workloads {
+		w := &before.Mesh.Workloads[i]
+		oldAccounts[workloadObject(w)] = append(oldAccounts[workloadObject(w)], w.ServiceAccount)
 	}
-	oldAccounts := accounts(before)
 	for i := range after.Mesh.Workloads {
 		w := &after.Mesh.Workloads[i]
 		now := workloadObject(w)
 		old := cmp.Or(renames[now], now)
-		was := oldAccounts[[2]string{old.Namespace, old.Name}]
+		was := oldAccounts[old]
 		if slices.Contains(was, w.ServiceAccount) {
 			add(old, now, w.ServiceAccount, w.ServiceAccount)
 		} else if was != nil {
@@ -80,7 +98,7 @@ func (s *requestSet) varyAccounts(changes []AccountChange) {
 // formerOutcomes returns the old outcomes of q for the clients that now send it
 // with another identity. It omits those that are equivalent to either of own, the
 // old and the new outcome for that identity.
-func (ev *evaluator) formerOutcomes(q query.Query, own [2]AuthzOutcome, changes []AccountChange) []AuthzOutcome {
+func (ev *evaluator) formerOutcomes(q query.Query, own outcomes, changes []AccountChange) []AuthzOutcome {
 	var all []AuthzOutcome
 	identity := istioname.TrimScheme(q.ClientIdentity)
 	for _, c := range changes {
@@ -88,8 +106,8 @@ func (ev *evaluator) formerOutcomes(q query.Query, own [2]AuthzOutcome, changes 
 			continue
 		}
 		q.ClientIdentity = istioname.Scheme + c.Before
-		if o := ev.authorizeRequest(&q); !o.equivalent(own[oldSide]) && !o.equivalent(own[newSide]) {
-			o.DecidedBy += ", for the client's old identity " + c.Before
+		if o := ev.authorizeRequest(&q); !o.equivalent(own.Before) && !o.equivalent(own.After) {
+			o.qualify(", for the client's old identity " + c.Before)
 			all = append(all, o)
 		}
 	}
@@ -128,38 +146,45 @@ func Workloads(before, after *manifest.Set) (all []Workload) {
 	return append(all, outside...)
 }
 
-// findRealClients sets c.Workloads. It replaces the invented client of the example with
+// findRealClients sets change.Workloads. It replaces the invented client of the example with
 // one of them, or at a gateway, with a client from outside the mesh.
-func (c *DecisionChange) findRealClients(was, is *evaluator, requests *requestSet, o *Options) {
-	changes := func(q *query.Query) bool {
-		return was.authorizeRequest(q) == c.Before && is.authorizeRequest(q) == c.After
-	}
-	q := c.ExampleRequest
+func (c *comparison) findRealClients(change *DecisionChange, requests *requestSet) {
+	hasChange := func(q *query.Query) bool { return c.outcomes(q) == change.outcomes() }
+	q := change.ExampleRequest
 	q.ClientIdentity = ""
-	proxies := is.listProxiesOnAllPaths()
-	if len(proxies) > 0 && proxies[0].Enforcer == istio.ByGateway && changes(&q) {
-		c.ExampleRequest = q
+	proxies := c.after.listProxiesOnAllPaths()
+	if len(proxies) > 0 && proxies[0].Enforcer == istio.ByGateway && hasChange(&q) {
+		change.ExampleRequest = q
 		return
 	}
 	// The workloads next to the destination are its most likely clients.
-	rank := func(w Workload) bool { return !strings.HasPrefix(w.Name, is.plans[0].Destination.Namespace+"/") }
-	near := slices.DeleteFunc(slices.Clone(o.Workloads), rank)
-	results := map[string]bool{}
-	far := slices.DeleteFunc(slices.Clone(o.Workloads), func(w Workload) bool { return !rank(w) })
+	var near, far []Workload
+	for _, w := range c.options.Workloads {
+		if strings.HasPrefix(w.Name, c.after.destination().Namespace+"/") {
+			near = append(near, w)
+		} else {
+			far = append(far, w)
+		}
+	}
+	type clientKey struct {
+		identity, path string
+		address        netip.Addr
+	}
+	results := map[clientKey]bool{}
 	for _, w := range append(near, far...) {
 		q.ClientIdentity = istioname.Scheme + w.Identity
-		if c.ExampleRequest.SourceIP.IsValid() {
+		if change.ExampleRequest.SourceIP.IsValid() {
 			q.SourceIP = w.Address
 		}
-		key := requests.identityKey(w.Identity) + w.path + q.SourceIP.String()
+		key := clientKey{requests.identityKey(w.Identity), w.path, q.SourceIP}
 		if _, known := results[key]; !known {
-			results[key] = changes(&q)
+			results[key] = hasChange(&q)
 		}
-		if results[key] && !slices.Contains(c.Workloads, w.Name) {
-			if c.Workloads == nil {
-				c.ExampleRequest = q
+		if results[key] && !slices.Contains(change.Workloads, w.Name) {
+			if change.Workloads == nil {
+				change.ExampleRequest = q
 			}
-			c.Workloads = append(c.Workloads, w.Name)
+			change.Workloads = append(change.Workloads, w.Name)
 		}
 	}
 }

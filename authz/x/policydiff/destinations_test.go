@@ -75,7 +75,7 @@ func TestAliases(t *testing.T) {
 	headless := strings.Replace(shop(), "selector:", "clusterIP: None, selector:", 1)
 	labeled := strings.Replace(shop(), "labels: {app: cart", "labels: {part: shop, app: cart", 1)
 	checkLists(t, func(before, after *manifest.Set) (all []string) {
-		for added, services := range policydiff.Aliases(before, after) {
+		for added, services := range policydiff.SecondServices(before, after) {
 			for _, old := range services {
 				all = append(all, added.Name+" for "+old.Name)
 			}
@@ -101,8 +101,8 @@ func TestAliases(t *testing.T) {
 func TestStandIns(t *testing.T) {
 	cart, onlyWeb := service("cart", "app: cart"), allow(atWaypoint, "namespaces: [web]")
 	checkLists(t, func(before, after *manifest.Set) (all []string) {
-		for o, standIn := range policydiff.StandIns(before, after) {
-			all = append(all, fmt.Sprintf("%s, %d policies, defined: %t", o.Name, len(standIn.Policies), standIn.Defines(o)))
+		for o, assumed := range policydiff.AbsentDestinations(before, after) {
+			all = append(all, fmt.Sprintf("%s, %d policies, defined: %t", o.Name, len(assumed.Policies), assumed.Defines(o)))
 		}
 		return all
 	}, map[string]listCase{

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -18,11 +19,11 @@ import (
 
 // Policies name Services, Gateways, ports, hosts and paths, but are meant to protect
 // what is behind them. An edit can therefore open access without changing a decision.
-// There is one rule for all such edits: a new way to a backend is a detour if it admits
-// a request that an old way denies, and that no old way admits.
+// There is one rule for all such edits: a new access path to a backend is a detour if it
+// admits a request that an old one denies, and that no old one admits.
 
-// A way is how some requests reach a backend.
-type way struct {
+// An accessPath is how some requests reach a backend.
+type accessPath struct {
 	entry istio.Object // what the client calls: a Service, or a gateway or its pods
 	port  uint16       // that the client dials; 0 if it is unknown
 	host  string       // the pattern of the hosts that the entry serves
@@ -34,25 +35,25 @@ type way struct {
 	includesPods bool
 }
 
-// A candidate is a new way, with the ways that it may lead around.
-type candidate struct {
-	way
+// A possibleDetour is a new access path, with the old ones that it may lead around.
+type possibleDetour struct {
+	accessPath
 	// description completes a sentence that ends with "requests that the policies deny".
 	description string
-	// content tells the way apart from others that have the same description.
+	// content tells the path apart from others that have the same description.
 	content string
-	old     []way
-	// twins holds those of old whose rule has the same match.
-	twins []way
-	// direct holds ways without a route, which show what the policies are meant to deny.
+	old     []accessPath
+	// sameMatch holds those of old whose rule has the same match.
+	sameMatch []accessPath
+	// direct holds paths without a route, which show what the policies are meant to deny.
 	// They admit nothing, because they may never have led to the backend.
-	direct []way
+	direct []accessPath
 }
 
-// findDetours returns a gap for each description that fits a detour.
-func (e *edit) findDetours() (found []Gap) {
-	candidates := slices.Concat(e.newWaysToPods(), e.newRoutes())
-	if len(candidates) == 0 {
+// findDetours returns an edit for each description that fits a detour.
+func (e *resourceEdits) findDetours() (found []UncomparedEdit) {
+	possible := slices.Concat(e.newPathsToPods(), e.newRoutes())
+	if len(possible) == 0 {
 		return nil
 	}
 	// Both revisions get the new policies, because Compare reports the edits to those.
@@ -66,25 +67,25 @@ func (e *edit) findDetours() (found []Gap) {
 	})
 	search := &detourSearch{
 		solver:   s,
-		was:      newWayModel(old, s),
-		is:       newWayModel(e.after, s),
+		before:   newPathModel(old, s),
+		after:    newPathModel(e.after, s),
 		combined: map[verdictsKey]verdicts{},
 	}
-	// The search stops at the first detour with a description, so its gap stands for all.
+	// The search stops at the first detour with a description, so its edit covers all.
 	contents := map[string][]string{}
-	for i := range candidates {
-		c := &candidates[i]
+	for i := range possible {
+		c := &possible[i]
 		contents[c.description] = append(contents[c.description], c.content)
 	}
 	described := map[string]bool{}
-	for i := range candidates {
-		c := &candidates[i]
+	for i := range possible {
+		c := &possible[i]
 		if described[c.description] {
 			continue
 		}
 		if evidence, ok := search.find(c); ok {
 			described[c.description] = true
-			found = append(found, Gap{
+			found = append(found, UncomparedEdit{
 				Message: c.description + " requests that the policies deny" + evidence,
 				Subject: c.description,
 				Content: contents[c.description],
@@ -102,29 +103,29 @@ func withPoliciesOf(set, other *manifest.Set) *manifest.Set {
 	return out
 }
 
-// A detourSearch tests candidates with one solver, so that they share its formulas.
+// A detourSearch tests possible detours with one solver, so that they share its formulas.
 type detourSearch struct {
-	solver   *solver.Solver
-	was, is  *wayModel
-	combined map[verdictsKey]verdicts
+	solver        *solver.Solver
+	before, after *pathModel
+	combined      map[verdictsKey]verdicts
 }
 
 // find reports whether c is or may be a detour. If so, evidence ends the sentence
 // that describes it.
-func (d *detourSearch) find(c *candidate) (evidence string, found bool) {
+func (d *detourSearch) find(c *possibleDetour) (evidence string, found bool) {
 	s := d.solver
-	admitted, err := d.is.admission(&c.way, solver.View{})
+	admitted, err := d.after.admission(&c.accessPath, solver.View{})
 	if err != nil {
 		return "", false // the comparison of the entry reports the error
 	}
 	takes := c.takes(s, solver.View{})
-	// Most new ways repeat an old one on another host or port. Settling those first keeps
+	// Most new paths repeat an old one on another host or port. Settling those first keeps
 	// the cost of a long route table linear.
-	if c.twins != nil {
-		twins := d.combine(&c.way, c.twins)
+	if c.sameMatch != nil {
+		sameMatch := d.combine(&c.accessPath, c.sameMatch)
 		var gains []solver.Formula
 		for level := range admitted {
-			gains = append(gains, s.And(admitted[level], -twins.admits[level]))
+			gains = append(gains, s.And(admitted[level], -sameMatch.admits[level]))
 		}
 		_, admitsMore := s.Solve(takes, s.Or(gains...))
 		if !admitsMore && s.Err() == nil {
@@ -132,7 +133,7 @@ func (d *detourSearch) find(c *candidate) (evidence string, found bool) {
 		}
 	}
 	old := d.combineOld(c)
-	direct := d.combine(&c.way, c.direct)
+	direct := d.combine(&c.accessPath, c.direct)
 	for level := range admitted {
 		denied := s.Or(old.denies[level], direct.denies[level])
 		if denied == solver.False || denied == -admitted[level] {
@@ -149,17 +150,17 @@ func (d *detourSearch) find(c *candidate) (evidence string, found bool) {
 	return "", false
 }
 
-// A verdicts holds the conditions that one of some ways admits a request, and that one
+// A verdicts holds the conditions that one of some paths admits a request, and that one
 // does not.
 type verdicts struct{ admits, denies admission }
 
-// combine returns the verdicts of old ways on the requests that w delivers.
-func (d *detourSearch) combine(w *way, old []way) (v verdicts) {
+// combine returns the verdicts of old paths on the requests that p delivers.
+func (d *detourSearch) combine(p *accessPath, old []accessPath) (v verdicts) {
 	s := d.solver
 	var admits, denies [len(admission{})][]solver.Formula
 	for i := range old {
-		sent := w.translateView(&old[i])
-		levels, err := d.was.admission(&old[i], sent)
+		sent := p.translateView(&old[i])
+		levels, err := d.before.admission(&old[i], sent)
 		if err != nil {
 			continue // the comparison of the entry reports the error
 		}
@@ -176,11 +177,11 @@ func (d *detourSearch) combine(w *way, old []way) (v verdicts) {
 	return v
 }
 
-// combineOld is like combine for c.old. Candidates that differ only in their matches
+// combineOld is like combine for c.old. Possible detours that differ only in their matches
 // share the result.
-func (d *detourSearch) combineOld(c *candidate) verdicts {
+func (d *detourSearch) combineOld(c *possibleDetour) verdicts {
 	if len(c.old) == 0 {
-		return d.combine(&c.way, nil)
+		return d.combine(&c.accessPath, nil)
 	}
 	key := verdictsKey{
 		old:           &c.old[0],
@@ -190,24 +191,24 @@ func (d *detourSearch) combineOld(c *candidate) verdicts {
 	}
 	v, known := d.combined[key]
 	if !known {
-		v = d.combine(&c.way, c.old)
+		v = d.combine(&c.accessPath, c.old)
 		d.combined[key] = v
 	}
 	return v
 }
 
 type verdictsKey struct {
-	old                 *way // the first of a list
+	old                 *accessPath // the first of a list
 	host, rewrittenHost string
 	rewrite             mesh.PathRewrite
 }
 
 // confirm describes the example q, if the evaluator agrees that c admits it and that an
-// old way does not. Otherwise it returns "".
-func (d *detourSearch) confirm(c *candidate, q query.Query) string {
+// old path does not. Otherwise it returns "".
+func (d *detourSearch) confirm(c *possibleDetour, q query.Query) string {
 	q.Port = c.port
 	q.ClientIdentity = cmp.Or(c.client, q.ClientIdentity)
-	if d.is.denial(&c.way, q) != "" {
+	if d.after.denial(&c.accessPath, q) != "" {
 		return ""
 	}
 	for _, old := range slices.Concat(c.old, c.direct) {
@@ -215,18 +216,18 @@ func (d *detourSearch) confirm(c *candidate, q query.Query) string {
 		if !ok || (old.rule != nil && !old.rule.Matches(&sent)) {
 			continue
 		}
-		if by := d.was.denial(&old, sent); by != "" {
+		if by := d.before.denial(&old, sent); by != "" {
 			return fmt.Sprintf(", such as %v (%s)", &q, by)
 		}
 	}
 	return ""
 }
 
-// takes returns the condition that a request, which w sees as in v, takes w.
-func (w *way) takes(s *solver.Solver, v solver.View) solver.Formula {
-	parts := []solver.Formula{proxypath.HostMatches(s, v, w.host)}
-	if w.rule != nil {
-		parts = append(parts, w.rule.Formula(s, v))
+// takes returns the condition that a request, which p sees as in v, takes p.
+func (p *accessPath) takes(s *solver.Solver, v solver.View) solver.Formula {
+	parts := []solver.Formula{proxypath.HostMatches(s, v, p.host)}
+	if p.rule != nil {
+		parts = append(parts, p.rule.Formula(s, v))
 	}
 	if v.PathPrefixes != nil {
 		parts = append(parts, s.Has(v, solver.Path)) // it has the prefixes that are replaced
@@ -234,77 +235,77 @@ func (w *way) takes(s *solver.Solver, v solver.View) solver.Formula {
 	return s.And(parts...)
 }
 
-// hostOn returns the host that a request on w has on old, or "" if it has the same.
-func (w *way) hostOn(old *way) string {
-	if host := w.rewrittenHost(); host != "" && host != old.rewrittenHost() && mesh.MatchesHost(old.host, host) {
+// hostOn returns the host that a request on p has on old, or "" if it has the same.
+func (p *accessPath) hostOn(old *accessPath) string {
+	if host := p.rewrittenHost(); host != "" && host != old.rewrittenHost() && mesh.MatchesHost(old.host, host) {
 		return host
 	}
-	if mesh.MatchesHost(old.host, w.host) {
+	if mesh.MatchesHost(old.host, p.host) {
 		return ""
 	}
 	return strings.Replace(old.host, "*", "any", 1)
 }
 
-func (w *way) rewrittenHost() string {
-	if w.rule == nil {
+func (p *accessPath) rewrittenHost() string {
+	if p.rule == nil {
 		return ""
 	}
-	return w.rule.Rewrite.Host
+	return p.rule.Rewrite.Host
 }
 
-// translateView describes the requests on old that reach the backend as those on w do.
-func (w *way) translateView(old *way) (v solver.View) {
-	if own, other := w.rule.PathRewrite(), old.rule.PathRewrite(); own != other {
+// translateView describes the requests on old that reach the backend as those on p do.
+func (p *accessPath) translateView(old *accessPath) (v solver.View) {
+	if own, other := p.rule.PathRewrite(), old.rule.PathRewrite(); own != other {
 		v = other.Inverse().ApplyToView(own.ApplyToView(v))
 	}
-	if host := w.hostOn(old); host != "" {
+	if host := p.hostOn(old); host != "" {
 		v.Fix(solver.Host, host)
 	}
 	return v
 }
 
-// translate is like [way.translateView] for the request q. It returns false if it knows
+// translate is like [accessPath.translateView] for the request q. It returns false if it knows
 // no such request.
-func (w *way) translate(old *way, q query.Query) (query.Query, bool) {
+func (p *accessPath) translate(old *accessPath, q query.Query) (query.Query, bool) {
 	q.Port = old.port
 	q.ClientIdentity = cmp.Or(old.client, q.ClientIdentity)
-	q.Host = cmp.Or(w.hostOn(old), q.Host)
-	if w.rule.PathRewrite() == old.rule.PathRewrite() {
+	q.Host = cmp.Or(p.hostOn(old), q.Host)
+	if p.rule.PathRewrite() == old.rule.PathRewrite() {
 		return q, true
 	}
 	inverse := old.rule.PathRewrite().Inverse()
-	path, hasPrefix := inverse.Prefix.Apply(w.rule.Apply(q).Path)
-	q.Path = path
+	original, hasPrefix := inverse.Prefix.Apply(p.rule.Apply(q).Path)
+	q.Path = original
 	return q, hasPrefix && inverse.Opaque == ""
 }
 
-// A wayModel evaluates the ways of one revision.
-type wayModel struct {
+// A pathModel evaluates the paths of one revision.
+type pathModel struct {
 	revision  PolicyRevision
 	solver    *solver.Solver
 	evaluator *proxypath.Evaluator
 	model     *proxypath.Model
 }
 
-func newWayModel(r PolicyRevision, s *solver.Solver) *wayModel {
+func newPathModel(r PolicyRevision, s *solver.Solver) *pathModel {
 	ev := &proxypath.Evaluator{Manifests: r.Manifests, Normalization: r.PathOptions}
-	return &wayModel{revision: r, solver: s, evaluator: ev, model: proxypath.NewModel(ev, s)}
+	return &pathModel{revision: r, solver: s, evaluator: ev, model: proxypath.NewModel(ev, s)}
 }
 
-// proxies returns the proxies that count for w, for each case that the input leaves open.
-func (m *wayModel) proxies(w *way) (cases [][]proxypath.Proxy, port uint16, err error) {
-	o := m.revision.optionsFor(w.entry, w.port)
-	o.ClientIdentity = cmp.Or(w.client, o.ClientIdentity)
+// proxies returns the proxies that count for p, for each case that the input leaves open.
+func (m *pathModel) proxies(p *accessPath) (cases [][]proxypath.Proxy, port uint16, err error) {
+	o := m.revision.optionsFor(p.entry, p.port)
+	o.ClientIdentity = cmp.Or(p.client, o.ClientIdentity)
 	plan, err := m.evaluator.PossibleProxyPaths(o)
 	if err != nil {
 		return nil, 0, err
 	}
-	for _, path := range plan.Paths {
-		end := len(path.Proxies)
-		if i := slices.IndexFunc(path.Proxies, isPodProxy); i >= 0 && !w.includesPods {
-			end = i
+	for _, sequence := range plan.Paths {
+		proxies := sequence.Proxies
+		if i := slices.IndexFunc(proxies, isPodProxy); i >= 0 && !p.includesPods {
+			proxies = proxies[:i]
 		}
-		cases = append(cases, path.Proxies[:end])
+		cases = append(cases, proxies)
 	}
 	return cases, plan.DestinationPort, nil
 }
@@ -313,21 +314,21 @@ func isPodProxy(p proxypath.Proxy) bool {
 	return p.Enforcer == istio.BySidecar || p.Enforcer == istio.ByZtunnel
 }
 
-// An admission holds three conditions, from the weakest to the strongest: that a way admits
+// An admission holds three conditions, from the weakest to the strongest: that a path admits
 // a request in some case, that it does in all cases, and that it asks no provider either.
 type admission [3]solver.Formula
 
-// admission returns the conditions for the requests on w that are sent as in sent.
-func (m *wayModel) admission(w *way, sent solver.View) (levels admission, err error) {
-	cases, port, err := m.proxies(w)
+// admission returns the conditions for the requests on p that are sent as in sent.
+func (m *pathModel) admission(p *accessPath, sent solver.View) (levels admission, err error) {
+	cases, port, err := m.proxies(p)
 	if err != nil {
 		return levels, err
 	}
 	if port != 0 {
-		sent.Fix(solver.Port, fmt.Sprint(port))
+		sent.Fix(solver.Port, strconv.Itoa(int(port)))
 	}
-	if w.client != "" {
-		sent.Fix(solver.Identity, istioname.Scheme+w.client)
+	if p.client != "" {
+		sent.Fix(solver.Identity, istioname.Scheme+p.client)
 	}
 	var passes, asks []solver.Formula
 	for _, proxies := range cases {
@@ -343,9 +344,9 @@ func (m *wayModel) admission(w *way, sent solver.View) (levels admission, err er
 	return admission{s.Or(passes...), always, s.And(always, -s.Or(asks...))}, nil
 }
 
-// denial returns what keeps w from allowing q in some case, or "" if nothing does.
-func (m *wayModel) denial(w *way, q query.Query) string {
-	cases, _, err := m.proxies(w)
+// denial returns what keeps p from allowing q in some case, or "" if nothing does.
+func (m *pathModel) denial(p *accessPath, q query.Query) string {
+	cases, _, err := m.proxies(p)
 	if err != nil {
 		return ""
 	}

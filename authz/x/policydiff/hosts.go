@@ -9,18 +9,18 @@ func DroppedHosts(before, after PolicyRevision, o Options) ([]string, error) {
 	if before.Absent {
 		return nil, nil
 	}
-	var hosts [2][]string
-	for i, side := range []PolicyRevision{before, after} {
-		ev, err := newRevisionEvaluator(side, &o)
+	var hosts Pair[[]string]
+	for side, revision := range (Pair[PolicyRevision]{before, after}).all() {
+		ev, err := newRevisionEvaluator(revision, &o)
 		if err != nil {
 			return nil, err
 		}
 		if len(ev.enforcedPolicies) == 0 {
 			return nil, nil // nothing is lost, or Compare reports the loss
 		}
-		if !side.Absent {
-			hosts[i] = side.Manifests.ServiceEntryHosts(ev.plans[0].Destination)
+		if !revision.Absent {
+			hosts.set(side, revision.Manifests.ServiceEntryHosts(ev.destination()))
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(hosts[0]), func(h string) bool { return slices.Contains(hosts[1], h) }), nil
+	return slices.DeleteFunc(slices.Clone(hosts.Before), func(h string) bool { return slices.Contains(hosts.After, h) }), nil
 }

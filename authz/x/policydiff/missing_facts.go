@@ -19,10 +19,10 @@ type MissingFacts struct {
 // IsZero reports whether no fact is known to be missing.
 func (f MissingFacts) IsZero() bool { return !f.PodMode && f.Waypoints == nil }
 
-// FindMissingFacts returns the options that make one of changes definite, whichever value
+// findMissingFacts returns the options that make one of changes definite, whichever value
 // they get. It is not enough that one value does: pods with sidecars bypass every waypoint,
 // but that does not help someone whose pods are in ambient mode.
-func FindMissingFacts(changes []DecisionChange, before, after PolicyRevision) MissingFacts {
+func findMissingFacts(changes []DecisionChange, before, after PolicyRevision) MissingFacts {
 	isDefinite := func(c DecisionChange) bool {
 		return c.Before.Decision != DependsOnProxyPath && c.After.Decision != DependsOnProxyPath
 	}

@@ -3,7 +3,6 @@ package policydiff
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -18,14 +17,14 @@ func OtherPods(before, after *manifest.Set, isPolicyChanged func(policy string) 
 	namespaces := map[string]bool{}
 	selectors := map[string][]map[string]string{} // by the policy's namespace
 	changesMTLS := map[string]bool{}
-	sets := []*manifest.Set{before, after}
+	sets := Pair[*manifest.Set]{before, after}
 	// A selector that is deleted together with its workloads shows no other pods.
-	isRemoved := func(side int, namespace string, labels map[string]string) bool {
-		return side == oldSide && len(before.WorkloadsWithLabels(namespace, labels)) > 0 &&
+	isRemoved := func(side side, namespace string, labels map[string]string) bool {
+		return side == sideBefore && len(before.WorkloadsWithLabels(namespace, labels)) > 0 &&
 			len(after.WorkloadsWithLabels(namespace, labels)) == 0
 	}
-	for side, set := range sets {
-		for namespace, all := range set.PeerAuthenticationsNotIn(sets[1-side]) {
+	for side, set := range sets.all() {
+		for namespace, all := range set.PeerAuthenticationsNotIn(sets.at(side.other())) {
 			namespaces[namespace] = true
 			changesMTLS[namespace] = true
 			for _, labels := range all {
@@ -65,17 +64,4 @@ func OtherPods(before, after *manifest.Set, isPolicyChanged func(policy string) 
 		}
 	}
 	return out
-}
-
-// Cause returns the outcomes of c without the proxies that decide. It is equal for
-// a change that occurs at several destinations for the same reason.
-func (c *DecisionChange) Cause() [2]AuthzOutcome {
-	cause := [2]AuthzOutcome{c.Before, c.After}
-	for i := range cause {
-		cause[i].DecidedBy, _, _ = strings.Cut(cause[i].DecidedBy, " at ")
-		if o := cause[i]; (o.DecidingRule.IsZero() && o.Decision == Allowed) || o.Decision == DependsOnProxyPath {
-			cause[i].DecidedBy = "" // it describes the destination, not a policy
-		}
-	}
-	return cause
 }

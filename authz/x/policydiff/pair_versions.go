@@ -15,8 +15,8 @@ import (
 const maxSharers = 32
 
 // onlyIn returns the indexes of the items of own that others lack.
-func onlyIn[T any](own, others []T, key func(T) string) (indexes []int) {
-	count := map[string]int{}
+func onlyIn[T any, K comparable](own, others []T, key func(T) K) (indexes []int) {
+	count := map[K]int{}
 	for _, item := range others {
 		count[key(item)]++
 	}
@@ -52,7 +52,7 @@ func weigh(fields []dnf.Constraint) map[fieldValue]int {
 // forEachEdited calls f with the index of each item of own whose key others lack,
 // and with that of its other version, or -1 if it has none. An item that was split
 // has several versions, the most similar one first.
-func forEachEdited[T any](own, others []T, key func(T) string, fields func(T) []dnf.Constraint, f func(i, j int)) {
+func forEachEdited[T any, K comparable](own, others []T, key func(T) K, fields func(T) []dnf.Constraint, f func(i, j int)) {
 	edited, versions := onlyIn(own, others, key), onlyIn(others, own, key)
 	type sharer struct{ index, weight int }
 	sharers := map[fieldValue][]sharer{}

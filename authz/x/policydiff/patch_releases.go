@@ -7,39 +7,40 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// LaterPatchRelease returns the patch release of v's minor version from which ztunnel
-// would enforce a policy of sets differently. It returns false if there is none.
-func LaterPatchRelease(v istio.Version, sets ...*manifest.Set) (istio.Version, bool) {
+// laterPatchRelease returns the patch release of v's minor version from which ztunnel
+// would enforce a policy of sets differently. It returns zero if there is none.
+func laterPatchRelease(v istio.Version, sets ...*manifest.Set) istio.Version {
 	for _, set := range sets {
 		for i := range set.Policies {
 			if later, ok := v.ChangesAtZtunnel(&set.Policies[i].Policy); ok {
-				return later, true
+				return later
 			}
 		}
 	}
-	return 0, false
+	return 0
 }
 
-// DependsOnRelease returns the names of the policies that can give [Compare] another
-// result with the release later than with that in the options of before and after.
-func DependsOnRelease(before, after PolicyRevision, o Options, later istio.Version) ([]string, error) {
-	patched := [2]PolicyRevision{before, after}
-	var atZtunnel [2][]istio.Policy
-	for side := range patched {
-		patched[side].Options.Version = later
-		ev, err := newRevisionEvaluator(patched[side], &o)
+// dependsOnRelease returns the policies that can give [Compare] another result with the
+// release later than with that in the options of before and after.
+func dependsOnRelease(before, after PolicyRevision, o Options, later istio.Version) ([]policyName, error) {
+	patched := Pair[PolicyRevision]{before, after}
+	patched.Before.Options.Version = later
+	patched.After.Options.Version = later
+	var atZtunnel Pair[[]istio.Policy]
+	for side, revision := range patched.all() {
+		ev, err := newRevisionEvaluator(revision, &o)
 		if err != nil {
 			return nil, err
 		}
-		atZtunnel[side] = slices.DeleteFunc(ev.enforcedPolicies, func(p istio.Policy) bool {
+		atZtunnel.set(side, slices.DeleteFunc(ev.enforcedPolicies, func(p istio.Policy) bool {
 			_, changes := before.Options.Version.ChangesAtZtunnel(&p)
 			return !changes || !ev.isEnforcedByZtunnel(&p)
-		})
+		}))
 	}
-	edits, policies := diffPolicies(atZtunnel[oldSide], atZtunnel[newSide])
-	var names []string
+	edits, policies := diffPolicies(atZtunnel.Before, atZtunnel.After)
+	var names []policyName
 	for _, e := range edits {
-		names = append(names, e.Namespace+"/"+e.Name)
+		names = append(names, e.policy())
 	}
 	if len(policies) == 0 || names != nil {
 		return names, nil
@@ -49,16 +50,16 @@ func DependsOnRelease(before, after PolicyRevision, o Options, later istio.Versi
 	if err != nil {
 		return nil, err
 	}
-	next, err := Compare(patched[oldSide], patched[newSide], o)
+	next, err := Compare(patched.Before, patched.After, o)
 	if err != nil {
 		return nil, err
 	}
-	haveSameOutcomes := func(a, b DecisionChange) bool { return a.Before == b.Before && a.After == b.After }
+	haveSameOutcomes := func(a, b DecisionChange) bool { return a.outcomes() == b.outcomes() }
 	if slices.EqualFunc(current.Changes, next.Changes, haveSameOutcomes) {
 		return nil, nil
 	}
 	for _, p := range policies {
-		names = append(names, p.Namespace+"/"+p.Name)
+		names = append(names, nameOf(&p))
 	}
 	return names, nil
 }

@@ -2,14 +2,12 @@ package policydiff
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/solver"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A prover asks the solver for the requests whose decision changes.
@@ -17,8 +15,8 @@ type prover struct {
 	*comparison
 	found *recorder
 
-	possible    map[[2]solver.Formula]bool // the results of isPossible
-	differing   []*contrast
+	possible    map[conjunction]bool // the results of isPossible
+	differing   []*casePair
 	unconfirmed []query.Query // examples for which the evaluator sees no change
 }
 
@@ -27,7 +25,7 @@ func (pr *prover) whyNotProved() string {
 	switch err := pr.solver.Err(); {
 	case err != nil:
 		return err.Error()
-	case pr.was.Normalization != pr.is.Normalization && !pr.settings.TCP:
+	case pr.before.Normalization != pr.after.Normalization && !pr.settings.TCP:
 		return "the path normalization changes"
 	case pr.unconfirmed != nil:
 		return "a decision depends on something that the solver does not model, such as a rewritten path or a header from a claim"
@@ -35,149 +33,12 @@ func (pr *prover) whyNotProved() string {
 	return ""
 }
 
-// A flow is a set of requests that have the same paths, except for routes.
-type flow struct {
-	cases   [2][]proxypath.Case
-	senders []solver.Formula
-}
-
-// A contrast is a pair of paths that the same requests take.
-type contrast struct {
-	flow  *flow
-	cases [2]proxypath.Case
-	when  solver.Formula
-	// loosened[i] holds the differences for which side i is known to admit more.
-	loosened [2][]solver.Difference
-	// changed[i] describes all requests of loosened[i]. It is set by nameValues.
-	changed [2]solver.Formula
-}
-
-func (c *comparison) flows() ([]*flow, error) {
-	var all []*flow
-	byKey := map[string]*flow{}
-	ports := c.ports()
-	for _, client := range c.clientClasses() {
-		for _, port := range ports {
-			f := &flow{}
-			key := client.former
-			for side, ev := range []*evaluator{c.was, c.is} {
-				o := ev.pathOptions
-				o.ClientIdentity = client.identity
-				o.Port = port
-				o.TCP = o.TCP || c.settings.TCP
-				var sent solver.View
-				if side == oldSide && client.former != "" {
-					o.ClientIdentity = client.former
-					sent.Fix(solver.Identity, istioname.Scheme+client.former)
-				}
-				plan, err := ev.PossibleProxyPaths(o)
-				if err == nil {
-					f.cases[side], err = ev.model.Cases(plan, sent)
-				}
-				if err != nil {
-					return nil, fmt.Errorf("%s: %w", []string{"before", "after"}[side], err)
-				}
-				for _, one := range f.cases[side] {
-					key += fmt.Sprintln(side, one.When, one.AppliesWhenText, one.Backend, one.BackendPort,
-						describeCase(&one))
-				}
-			}
-			if byKey[key] == nil {
-				byKey[key] = f
-				all = append(all, f)
-			}
-			senders := client.members
-			if port != 0 {
-				senders = c.solver.And(senders, c.solver.PortIs(port))
-			}
-			byKey[key].senders = append(byKey[key].senders, senders)
-		}
-	}
-	return all, nil
-}
-
-func describeCase(c *proxypath.Case) string {
-	key := c.Gate.Key()
-	for i := range c.Proxies {
-		key += ";" + c.Proxies[i].String()
-	}
-	return key
-}
-
-// contrasts returns the pairs of paths that must agree if no decision in f changes.
-// A request has a path for each condition that the input leaves open. It is compared
-// with the path for the same condition, or with all paths if there is none.
-func (pr *prover) contrasts(f *flow) (all []*contrast) {
-	s := pr.solver
-	byKey := map[[2]string]*contrast{}
-	whens := map[*contrast][]solver.Formula{}
-	add := func(a, b proxypath.Case, when ...solver.Formula) {
-		if a.Gate.Key() == b.Gate.Key() {
-			return
-		}
-		key := [2]string{describeCase(&a), describeCase(&b)}
-		if byKey[key] == nil {
-			byKey[key] = &contrast{flow: f, cases: [2]proxypath.Case{a, b}}
-			all = append(all, byKey[key])
-		}
-		whens[byKey[key]] = append(whens[byKey[key]], s.And(when...))
-	}
-	hasSameConditions := slices.EqualFunc(f.cases[oldSide], f.cases[newSide], func(a, b proxypath.Case) bool {
-		return a.When == b.When && a.AppliesWhenText == b.AppliesWhenText
-	})
-	if hasSameConditions {
-		for i, a := range f.cases[oldSide] {
-			add(a, f.cases[newSide][i], a.When)
-		}
-	} else {
-		before, hadCondition := pr.mergeCases(f.cases[oldSide])
-		after, hasCondition := pr.mergeCases(f.cases[newSide])
-		for _, a := range before {
-			for _, b := range after {
-				isPair := solver.True
-				if a.AppliesWhenText != b.AppliesWhenText {
-					isPair = -s.And(s.Or(hasCondition[a.AppliesWhenText]...), s.Or(hadCondition[b.AppliesWhenText]...))
-				}
-				if a.Gate.Key() == b.Gate.Key() {
-					continue
-				}
-				if pr.isPossible(s.And(a.When, b.When), isPair) {
-					add(a, b, a.When, b.When, isPair)
-				}
-			}
-		}
-	}
-	for _, one := range all {
-		one.when = s.And(s.Or(whens[one]...), s.Or(f.senders...))
-	}
-	return all
-}
-
-// mergeCases joins the cases that differ only in their routes. It also returns the
-// requests that have a path for each condition.
-func (c *comparison) mergeCases(all []proxypath.Case) ([]proxypath.Case, map[string][]solver.Formula) {
-	var merged []proxypath.Case
-	whens := map[string][]solver.Formula{}
-	for _, one := range all {
-		key := one.AppliesWhenText + describeCase(&one)
-		if whens[key] == nil {
-			merged = append(merged, one)
-		}
-		whens[key] = append(whens[key], one.When)
-	}
-	byCondition := map[string][]solver.Formula{}
-	for i := range merged {
-		one := &merged[i]
-		one.When = c.solver.Or(whens[one.AppliesWhenText+describeCase(one)]...)
-		byCondition[one.AppliesWhenText] = append(byCondition[one.AppliesWhenText], one.When)
-	}
-	return merged, byCondition
-}
+type conjunction struct{ a, b solver.Formula }
 
 // isPossible reports whether a request can satisfy a and b. It caches the result,
 // because many paths share a proxy.
 func (pr *prover) isPossible(a, b solver.Formula) bool {
-	key := [2]solver.Formula{a, b}
+	key := conjunction{a, b}
 	if _, known := pr.possible[key]; !known {
 		_, pr.possible[key] = pr.solver.Solve(a, b)
 	}
@@ -186,28 +47,26 @@ func (pr *prover) isPossible(a, b solver.Formula) bool {
 
 // prove adds an example of each edited rule that changes a decision.
 func (pr *prover) prove() error {
-	flows, err := pr.flows()
+	classes, err := pr.requestClasses()
 	if err != nil {
 		return err
 	}
-	for _, f := range flows {
-		bypasses, err := pr.newBypasses(f)
+	for _, class := range classes {
+		bypasses, err := pr.newBypasses(class)
 		if err != nil {
 			return err
 		}
-		for _, one := range slices.Concat(pr.contrasts(f), bypasses) {
-			for side := range 2 {
-				for _, d := range pr.solver.Differences(one.cases[side].Gate, one.cases[otherSide(side)].Gate) {
-					if !pr.isPossible(d.Goals[0], d.Goals[1]) {
-						continue
-					}
-					hasExample := pr.addExample(side, d.Goals, one.when)
-					if hasExample {
-						one.loosened[side] = append(one.loosened[side], d)
+		for _, one := range slices.Concat(pr.casePairs(class), bypasses) {
+			for side, own := range one.cases.all() {
+				var found []solver.Difference
+				for _, d := range pr.solver.Differences(own.Gate, one.cases.at(side.other()).Gate) {
+					if pr.isPossible(d.Goals[0], d.Goals[1]) && pr.addExample(side, d.Goals, one.when) {
+						found = append(found, d)
 					}
 				}
+				one.allowsMore.set(side, found)
 			}
-			if one.loosened[oldSide] != nil || one.loosened[newSide] != nil {
+			if one.allowsMore.Before != nil || one.allowsMore.After != nil {
 				pr.differing = append(pr.differing, one)
 			}
 		}
@@ -216,14 +75,13 @@ func (pr *prover) prove() error {
 }
 
 // addExample reports whether the solver finds a request. The evaluator must confirm
-// that its decision changes, and which side is the looser one.
-func (pr *prover) addExample(looser int, goals []solver.Formula, more ...solver.Formula) bool {
+// that its decision changes, and that the side permissive allows more.
+func (pr *prover) addExample(permissive side, goals []solver.Formula, more ...solver.Formula) bool {
 	q, ok := pr.solver.Solve(slices.Concat(goals, more)...)
 	if !ok {
 		return false
 	}
-	loosens := pr.found.try(&q)
-	if !loosens.in(looser) {
+	if isPermissive := pr.found.try(&q); !isPermissive.at(permissive) {
 		pr.unconfirmed = append(pr.unconfirmed, q)
 	}
 	return true
@@ -244,10 +102,10 @@ func (pr *prover) listFurtherChanges() {
 	limit := len(pr.found.report.Changes) + maxFurtherChanges
 	searches := 0
 	for _, one := range pr.differing {
-		for side, differences := range one.loosened {
+		for side, differences := range one.allowsMore.all() {
 			var kinds []solver.Formula
-			asks := one.cases[side].Gate.Asks()
-			for _, certainty := range pr.certainties(one.flow, side) {
+			asks := one.cases.at(side).Gate.Asks()
+			for _, certainty := range pr.certainties(one.class, side) {
 				kinds = append(kinds, s.And(certainty, -asks))
 				if asks != solver.False {
 					kinds = append(kinds, s.And(certainty, asks))
@@ -278,19 +136,19 @@ func (pr *prover) listFurtherChanges() {
 	}
 }
 
-// certainties divides the requests of f by whether all paths of the looser side admit
-// them, and whether all paths of the other side deny them.
-func (c *comparison) certainties(f *flow, looser int) []solver.Formula {
+// certainties divides the requests of class by whether all cases of the permissive side allow
+// them, and whether all cases of the other side deny them.
+func (c *comparison) certainties(class *requestClass, permissive side) []solver.Formula {
 	s := c.solver
 	isConditional := func(one proxypath.Case) bool { return one.AppliesWhenText != "" }
-	if !slices.ContainsFunc(slices.Concat(f.cases[:]...), isConditional) {
+	if !slices.ContainsFunc(slices.Concat(class.cases.Before, class.cases.After), isConditional) {
 		return []solver.Formula{solver.True}
 	}
 	var denials, passes []solver.Formula
-	for _, one := range f.cases[looser] {
+	for _, one := range class.cases.at(permissive) {
 		denials = append(denials, s.And(one.When, -one.Gate.Passes()))
 	}
-	for _, one := range f.cases[otherSide(looser)] {
+	for _, one := range class.cases.at(permissive.other()) {
 		passes = append(passes, s.And(one.When, one.Gate.Passes()))
 	}
 	mayDeny := s.Or(denials...)
@@ -301,23 +159,24 @@ func (c *comparison) certainties(f *flow, looser int) []solver.Formula {
 // proxiesAreEquivalent reports whether only policies were edited, and each proxy
 // still decides every request alike, whatever happens to the request on its way.
 func (pr *prover) proxiesAreEquivalent() bool {
-	before := pr.was.listProxiesOnAllPaths()
-	after := pr.is.listProxiesOnAllPaths()
-	hasSameProxies := pr.was.layout() == pr.is.layout() && len(before) == len(after)
-	if !hasSameProxies || pr.is.seesAccountChanges(pr.options) {
+	before := pr.before.listProxiesOnAllPaths()
+	after := pr.after.listProxiesOnAllPaths()
+	hasSameProxies := pr.before.fingerprint.proxies == pr.after.fingerprint.proxies && len(before) == len(after)
+	if !hasSameProxies || pr.after.seesAccountChanges(pr.options) {
 		return false
 	}
-	seen := map[[2]*proxypath.ProxyRules]bool{}
+	seen := map[Pair[*proxypath.ProxyRules]]bool{}
 	for i, p := range before {
-		was, errBefore := pr.was.CompiledRulesForProxy(p)
-		is, errAfter := pr.is.CompiledRulesForProxy(after[i])
+		was, errBefore := pr.before.CompiledRulesForProxy(p)
+		is, errAfter := pr.after.CompiledRulesForProxy(after[i])
 		if cmp.Or(errBefore, errAfter) != nil {
 			return false
 		}
-		if seen[[2]*proxypath.ProxyRules{was, is}] {
+		rules := Pair[*proxypath.ProxyRules]{was, is}
+		if seen[rules] {
 			continue
 		}
-		seen[[2]*proxypath.ProxyRules{was, is}] = true
+		seen[rules] = true
 		v := solver.View{TCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel}
 		a := pr.solver.Gate(was.AuthzFilterChain, v)
 		b := pr.solver.Gate(is.AuthzFilterChain, v)

@@ -33,32 +33,32 @@ func Renames(before, after *manifest.Set) map[istio.Object]istio.Object {
 	return out
 }
 
-// StandIns maps each destination that other defines and set does not to the
-// manifests that stand for set when it is compared: those of other, with the
-// policies of set. Such a destination has no decisions of its own in set, so only
-// an edited policy makes a difference.
+// AbsentDestinations maps each destination that other defines and set does not to the
+// manifests to assume in place of set: those of other, with the policies of set. Such a
+// destination has no decisions of its own in set, so only an edited policy makes a
+// difference.
 //
 // A set that has policies but no destinations does not show which ones exist, so
 // the result is empty.
-func StandIns(set, other *manifest.Set) map[istio.Object]*manifest.Set {
+func AbsentDestinations(set, other *manifest.Set) map[istio.Object]*manifest.Set {
 	absent := destinationsOnlyIn(other, set)
 	if len(absent) == 0 || (len(set.Policies) > 0 && len(Destinations(set)) == 0) {
 		return nil
 	}
-	standIn := withPoliciesOf(other, set)
+	assumed := withPoliciesOf(other, set)
 	out := map[istio.Object]*manifest.Set{}
 	for _, d := range absent {
-		out[d.Object] = standIn
+		out[d.Object] = assumed
 	}
 	return out
 }
 
-// Aliases maps each Service that only after defines to the Services of both sets
-// that already select its pods on one of its ports. It is a new way to those pods,
+// SecondServices maps each Service that only after defines to the Services of both sets
+// that already select its pods on one of its ports. It is a new access path to those pods,
 // on which the policies of the other Services do not apply. A headless Service is
 // not, because it offers only the pods' addresses. For a Service with a waypoint,
 // it is enough that both lead to the same port of one workload.
-func Aliases(before, after *manifest.Set) map[istio.Object][]istio.Object {
+func SecondServices(before, after *manifest.Set) map[istio.Object][]istio.Object {
 	out := map[istio.Object][]istio.Object{}
 	for i := range after.Mesh.Services {
 		added := &after.Mesh.Services[i]
@@ -103,20 +103,20 @@ func sharesPodPort(set *manifest.Set, s *istio.Service, other istio.Object) bool
 	return false
 }
 
-// A destination is a Service, ServiceEntry, workload or Gateway.
-type destination struct {
+// A renamable is a Service, ServiceEntry, workload or Gateway that only one revision has.
+type renamable struct {
 	istio.Object
 	labels map[string]string // of its pods; or its hosts, or its kind of Gateway, as keys
 	users  map[string]bool   // the routes and Services that refer to a Gateway
 }
 
-func gatewaysOnlyIn(set, other *manifest.Set) (out []destination) {
+func gatewaysOnlyIn(set, other *manifest.Set) (out []renamable) {
 	for i := range set.Mesh.Gateways {
 		g := &set.Mesh.Gateways[i]
 		if other.GatewayByName(g.Namespace, g.Name) != nil {
 			continue
 		}
-		d := destination{
+		d := renamable{
 			Object: manifest.GatewayObject(g.Namespace, g.Name),
 			labels: map[string]string{"gateway": ""},
 			users:  map[string]bool{},
@@ -139,15 +139,15 @@ func gatewaysOnlyIn(set, other *manifest.Set) (out []destination) {
 	return out
 }
 
-func destinationsOnlyIn(set, other *manifest.Set) []destination {
+func destinationsOnlyIn(set, other *manifest.Set) []renamable {
 	shared := map[istio.Object]bool{}
 	for _, o := range Destinations(other) {
 		shared[o] = true
 	}
-	var out []destination
+	var out []renamable
 	for i := range set.Mesh.Services {
 		s := &set.Mesh.Services[i]
-		d := destination{Object: s.Object, labels: s.Selector}
+		d := renamable{Object: s.Object, labels: s.Selector}
 		if s.Kind == "ServiceEntry" {
 			d.labels = map[string]string{}
 			for _, host := range set.ServiceEntryHosts(s.Object) {
@@ -160,8 +160,8 @@ func destinationsOnlyIn(set, other *manifest.Set) []destination {
 	}
 	for i := range set.Mesh.Workloads {
 		w := &set.Mesh.Workloads[i]
-		if o := (istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}); !shared[o] {
-			out = append(out, destination{Object: o, labels: w.Labels})
+		if o := workloadObject(w); !shared[o] {
+			out = append(out, renamable{Object: o, labels: w.Labels})
 		}
 	}
 	return out
@@ -169,7 +169,7 @@ func destinationsOnlyIn(set, other *manifest.Set) []destination {
 
 // similarity returns 0 if d does not replace old, and otherwise a number that is
 // higher for a better candidate.
-func (d *destination) similarity(old *destination) int {
+func (d *renamable) similarity(old *renamable) int {
 	if d.Kind != old.Kind || (d.Namespace != old.Namespace && d.Name != old.Name) {
 		return 0
 	}

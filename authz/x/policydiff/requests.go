@@ -2,9 +2,11 @@ package policydiff
 
 import (
 	"cmp"
-	"fmt"
+	"encoding/json"
 	"maps"
+	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protopath"
@@ -12,9 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
-	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
@@ -22,95 +22,6 @@ import (
 // Where the solver is not enough, package witness generates requests from policies
 // alone. This file varies them in everything else that can change a decision: the
 // port, the token, the route and the kind of client.
-
-// GroupClients returns the identities of the workloads and gateways in both
-// sets, for [Options.Clients]. podMode is the option DefaultPodMode.
-func GroupClients(before, after *manifest.Set, podMode istio.Mode) [][]string {
-	key := func(identity string) [2]string {
-		return [2]string{proxypath.ClientKey(before, identity, podMode), proxypath.ClientKey(after, identity, podMode)}
-	}
-	groups := [][]string{nil}
-	index := map[[2]string]int{key(""): 0}
-	for _, identity := range proxypath.ClientIdentities(before, after) {
-		k := key(identity)
-		if _, ok := index[k]; !ok {
-			index[k] = len(groups)
-			groups = append(groups, nil)
-		}
-		groups[index[k]] = append(groups[index[k]], identity)
-	}
-	// Any generated identity stands for clients that behave like an unknown one.
-	if len(groups) == 1 {
-		return nil
-	}
-	return groups
-}
-
-// Destinations returns every Service, ServiceEntry and workload in set.
-func Destinations(set *manifest.Set) []istio.Object {
-	var out []istio.Object
-	for i := range set.Mesh.Services {
-		out = append(out, set.Mesh.Services[i].Object)
-	}
-	for i := range set.Mesh.Workloads {
-		w := &set.Mesh.Workloads[i]
-		out = append(out, istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name})
-	}
-	return out
-}
-
-// Traffic is one protocol that a destination receives.
-type Traffic struct {
-	TCP bool
-	// Undeclared is true for TCP to a port that is not declared as TCP. Its
-	// changes usually repeat those of HTTP.
-	Undeclared bool
-	// Options has the ports.
-	Options
-}
-
-// TrafficTo returns the protocols and ports on which destination may receive
-// traffic in either set.
-func TrafficTo(destination istio.Object, before, after *manifest.Set) []Traffic {
-	http := Traffic{}
-	tcp := Traffic{TCP: true}
-	sniffed := Traffic{TCP: true, Undeclared: true}
-	add := func(list *[]uint16, port uint16) {
-		if port != 0 && !slices.Contains(*list, port) {
-			*list = append(*list, port)
-		}
-	}
-	for _, set := range []*manifest.Set{before, after} {
-		for _, p := range set.Ports(destination) {
-			if !p.HTTP {
-				add(&tcp.Ports, p.Number)
-				continue
-			}
-			add(&http.Ports, p.Number)
-			if set.IsSniffed(destination, p.Number) {
-				add(&sniffed.Ports, p.Number)
-			}
-		}
-		for _, w := range set.Workloads(destination.Namespace) {
-			if destination.Kind == "Workload" && w.Name == destination.Name {
-				for _, port := range set.NamedPorts(w) {
-					add(&http.ExtraPorts, port)
-				}
-			}
-		}
-	}
-	if http.Ports == nil && tcp.Ports == nil {
-		sniffed.ExtraPorts = http.ExtraPorts
-		return []Traffic{http, sniffed}
-	}
-	all := slices.DeleteFunc([]Traffic{http, tcp, sniffed}, func(t Traffic) bool { return t.Ports == nil })
-	for i := range all {
-		if len(all[i].Ports) == 1 {
-			all[i].DefaultRequest.Port = all[i].Ports[0]
-		}
-	}
-	return all
-}
 
 // maxSeeds limits the number of requests that each step varies. The requests
 // that exercise individual rules come first, so the limit does not drop them.
@@ -165,7 +76,7 @@ func (s *requestSet) matchedConstants(value string) string {
 			key += value
 		case value != "" && (c == value || (isPrefix && strings.HasPrefix(value, prefix)) ||
 			(strings.HasPrefix(c, "*") && strings.HasSuffix(value, c[1:]))):
-			key += fmt.Sprint(i, ",")
+			key += strconv.Itoa(i) + ","
 		}
 	}
 	s.matches[value] = key
@@ -187,34 +98,56 @@ func (s *requestSet) identityKey(identity string) string {
 // the requests match, optionally regardless of their clients.
 func (s *requestSet) seeds(withClient bool) []query.Query {
 	var out []query.Query
-	seen := map[string]bool{}
+	seen := map[seedKey]bool{}
 	for i := 0; i < len(s.all) && len(out) < maxSeeds; i++ {
 		q := s.all[i]
 		if !withClient {
 			q.ClientIdentity = ""
 		}
-		attributes := func(q *query.Query) string {
-			path, _, _ := strings.Cut(q.Path, "?")
-			key := s.matchedConstants(path) + ";" + s.matchedConstants(q.Host) + ";"
-			for _, h := range q.Headers {
-				key += h.Name + s.matchedConstants(h.Value)
-			}
-			return key
-		}
-		key := fmt.Sprint(s.identityKey(q.ClientIdentity), ";", s.matchedConstants(q.Method), ";", attributes(&q),
-			q.Port, q.Claims, q.SourceIP, q.RemoteIP, q.DestinationIP, q.ServerName, q.Metadata)
-		for j, r := range s.rules {
-			if !q.IsTCPConnection && r.Matches(&q) {
-				routed := r.Apply(q)
-				key += fmt.Sprint(" ", j, attributes(&routed))
-			}
-		}
+		key := s.seedKey(q)
 		if !seen[key] {
 			seen[key] = true
 			out = append(out, q)
 		}
 	}
 	return out
+}
+
+// A seedKey is equal for requests that the policies' constants and the routes do not tell apart.
+type seedKey struct {
+	client, method, routed            string // the constants and routes that match
+	port                              uint16
+	sourceIP, remoteIP, destinationIP netip.Addr
+	serverName, claimsAndMetadata     string
+}
+
+func (s *requestSet) seedKey(q query.Query) seedKey {
+	rewritable := func(q query.Query) string {
+		path, _, _ := strings.Cut(q.Path, "?")
+		key := s.matchedConstants(path) + ";" + s.matchedConstants(q.Host) + ";"
+		for _, h := range q.Headers {
+			key += h.Name + s.matchedConstants(h.Value)
+		}
+		return key
+	}
+	encoded, _ := json.Marshal([]any{q.Claims, q.Metadata}) //nolint:errchkjson // They come from JSON or from strings.
+	key := seedKey{
+		client:            s.identityKey(q.ClientIdentity),
+		method:            s.matchedConstants(q.Method),
+		routed:            rewritable(q),
+		port:              q.Port,
+		sourceIP:          q.SourceIP,
+		remoteIP:          q.RemoteIP,
+		destinationIP:     q.DestinationIP,
+		serverName:        q.ServerName,
+		claimsAndMetadata: string(encoded),
+	}
+	for i, r := range s.rules {
+		if !q.IsTCPConnection && r.Matches(&q) {
+			key.routed += " " + strconv.Itoa(i) + rewritable(r.Apply(q))
+		}
+	}
+	return key
 }
 
 func (s *requestSet) add(q query.Query) {
@@ -289,7 +222,7 @@ func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings) {
 // varyRoutes adds requests for each route rule, and for each host at which it was
 // edited. The policies may see a path only after a rewrite, so it also undoes
 // the rewrites, those of gateways last.
-func (s *requestSet) varyRoutes(edited [2]editedSettings) {
+func (s *requestSet) varyRoutes(edited Pair[editedResources]) {
 	for _, atGateway := range []bool{false, true} {
 		rules := slices.DeleteFunc(slices.Clone(s.rules), func(r *mesh.Rule) bool {
 			return atGateway != isAtGateway(r)
@@ -304,8 +237,8 @@ func (s *requestSet) varyRoutes(edited [2]editedSettings) {
 				}
 				for _, example := range r.Examples(q) {
 					s.add(example)
-					for _, e := range slices.Concat(edited[oldSide].routes[r], edited[newSide].routes[r]) {
-						if e.scope != "*" {
+					for _, e := range slices.Concat(edited.Before.routes[r], edited.After.routes[r]) {
+						if e.scope != anyHost {
 							example.Host = strings.Replace(e.scope, "*", "any", 1)
 							s.add(example)
 						}

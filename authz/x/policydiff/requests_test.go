@@ -109,7 +109,7 @@ func TestVariationsUndoRewrites(t *testing.T) {
 	for _, r := range set.Routes() {
 		s.rules = append(s.rules, r.Rules...)
 	}
-	s.varyRoutes([2]editedSettings{})
+	s.varyRoutes(Pair[editedResources]{})
 	for _, want := range []string{"cart/mesh/admin", "shop.example/edge/admin", "shop.example/edge/mesh/admin"} {
 		if !slices.ContainsFunc(s.all, func(q query.Query) bool { return q.Host+q.Path == want }) {
 			t.Errorf("no request for %s among %v", want, s.all)

@@ -19,13 +19,13 @@ type sampler struct {
 // values. It returns how much of the policies they cover.
 func (s *sampler) sample(seeds []query.Query) (witness.PolicyRuleCoverage, error) {
 	var issuers []string
-	for _, r := range slices.Concat(s.was.jwtRules, s.is.jwtRules) {
+	for _, r := range slices.Concat(s.before.jwtRules, s.after.jwtRules) {
 		issuers = append(issuers, r.Issuer)
 	}
-	ports := newServicePorts(s.options.Ports, s.was, s.is)
+	ports := newServicePorts(s.options.Ports, s.before, s.after)
 	generated, err := witness.Generate(ports.translatePolicies(s.policies), witness.Options{
 		Settings:        s.settings,
-		PathOptions:     s.is.Normalization,
+		PathOptions:     s.after.Normalization,
 		RequestTemplate: s.options.DefaultRequest,
 		JWTIssuers:      issuers,
 		Ports:           s.options.Ports,
@@ -53,11 +53,11 @@ func (s *sampler) vary(queries ...query.Query) []query.Query {
 	for _, q := range queries {
 		requests.add(q)
 	}
-	if s.was.rejectsPlaintext || s.is.rejectsPlaintext {
+	if s.before.rejectsPlaintext || s.after.rejectsPlaintext {
 		requests.addIdentities(witness.Stranger(s.settings.TrustDomains[0]))
 	}
 	requests.varyRoutes(s.edited)
-	requests.varyTokens(slices.Concat(s.was.jwtRules, s.is.jwtRules))
+	requests.varyTokens(slices.Concat(s.before.jwtRules, s.after.jwtRules))
 	requests.varyPorts(s.options)
 	requests.varyClients(s.options.Clients)
 	requests.varyAccounts(s.options.AccountChanges)

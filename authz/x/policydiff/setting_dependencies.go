@@ -2,8 +2,6 @@ package policydiff
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -13,7 +11,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // This file says which policies depend on a changed setting.
@@ -24,112 +21,204 @@ type policyTest = func(*istio.Policy) bool
 func anyPolicy(*istio.Policy) bool { return true }
 func noPolicy(*istio.Policy) bool  { return false }
 
-var (
-	providerField = lazyregexp.New(`^meshConfig\.extensionProviders\[(.*)\]\.envoyExtAuthz\w+\.(\w+)`)
-	// addressField matches the settings that decide which address a client has.
-	addressField = lazyregexp.New(`gatewayTopology\.(numTrustedProxies|proxyProtocol)|externalTrafficPolicy$`)
-	// identityField matches the settings that decide who has an identity.
-	identityField = lazyregexp.New(`^meshConfig\.(enableAutoMtls|caCertificates|ca\.)`)
-	// protocolField matches the settings that decide what a gateway knows about a client.
-	protocolField = lazyregexp.New(`^(listeners|servers)\[.*\]\.((port\.)?protocol|tls\.mode)$`)
-	// pathField matches the settings that decide which path the policies see.
-	pathField = lazyregexp.New(`^meshConfig\.pathNormalization\.normalization$|` +
-		`\.connectionSettings\.(httpMergeSlashes|httpPathWithEscapedSlashesAction)$`)
-)
+const trustDomainField = "meshConfig.trustDomain"
 
-// dependency returns the test for the policies whose effect depends on c.
-func (e *edit) dependency(c *changedSetting) policyTest {
-	if m := providerField().FindStringSubmatch(c.Field); m != nil {
-		provider := m[1]
-		field := m[2]
-		// The headers of a response are chosen after the decision.
-		if field != "timeout" && !strings.HasPrefix(field, "headersToDownstream") {
-			return func(p *istio.Policy) bool { return p.Spec.GetProvider().GetName() == provider }
+// settingDependencies lists the settings on which the effect of some policies depends. The
+// first row whose fields match applies.
+var settingDependencies = []struct {
+	reason string
+	fields []string // patterns, in which "*" matches any text
+	// inInstallation and inOwner select the dependent policies for a setting of Istio's
+	// installation, and for one of a Gateway, Service or workload. Nil selects none.
+	inInstallation, inOwner selectPolicies
+}{
+	{
+		reason: "a provider's timeout and its headers for the client do not affect its decision",
+		fields: []string{
+			anyProvider + "envoyExtAuthzHttp.timeout*", anyProvider + "envoyExtAuthzGrpc.timeout*",
+			anyProvider + "envoyExtAuthzHttp.headersToDownstream*",
+		},
+	},
+	{
+		reason:         "the provider decides for its CUSTOM policies",
+		fields:         []string{anyProvider + "envoyExtAuthz*.*"},
+		inInstallation: usersOfProvider,
+		inOwner:        usersOfProvider,
+	},
+	{
+		reason:         "it decides which address of x-forwarded-for is the client's",
+		fields:         []string{"*gatewayTopology.numTrustedProxies*"},
+		inInstallation: policiesThat(testsAny(dnf.RemoteIP)),
+		inOwner:        atOrBehindOwner(testsAny(dnf.RemoteIP)),
+	},
+	{
+		reason:         "it decides which address a connection comes from",
+		fields:         []string{"*gatewayTopology.proxyProtocol*", "*externalTrafficPolicy"},
+		inInstallation: policiesThat(testsAny(dnf.RemoteIP, dnf.SourceIP)),
+		inOwner:        atOrBehindOwner(testsAny(dnf.RemoteIP, dnf.SourceIP)),
+	},
+	{
+		reason:         "it decides whether a client can write x-forwarded-client-cert",
+		fields:         []string{"*gatewayTopology.forwardClientCertDetails"},
+		inInstallation: policiesThat(testsClientCertificate),
+		inOwner:        policiesThat(testsClientCertificate),
+	},
+	{
+		reason:         "it decides who has an identity",
+		fields:         []string{"meshConfig.enableAutoMtls*", "meshConfig.caCertificates*", "meshConfig.ca.*"},
+		inInstallation: policiesThat(testsAny(dnf.Source)),
+	},
+	{
+		reason:         "istiod reads only the policies of the selected namespaces",
+		fields:         []string{"meshConfig.discoverySelectors*"},
+		inInstallation: func(e *resourceEdits, _ *changedSetting) policyTest { return e.leavesOrEntersDiscovery },
+	},
+	{
+		reason:         "every client's identity changes with the trust domain",
+		fields:         []string{trustDomainField},
+		inInstallation: namingChangedTrustDomain,
+	},
+	{
+		reason:         "a principal matches in each alias of the trust domain",
+		fields:         []string{"meshConfig.trustDomainAliases"},
+		inInstallation: unlessChangesFound(namingChangedTrustDomain),
+	},
+	{
+		reason: "it decides which path the policies see",
+		fields: []string{
+			"meshConfig.pathNormalization.normalization",
+			"*.connectionSettings.httpMergeSlashes", "*.connectionSettings.httpPathWithEscapedSlashesAction",
+		},
+		inInstallation: unlessChangesFound(testingChangedPaths),
+		inOwner:        atOwnerIf(always, testsPathValues),
+	},
+	{
+		reason:         "the policies of the root namespace apply to the whole mesh",
+		fields:         []string{"meshConfig.rootNamespace"},
+		inInstallation: unlessChangesFound(inEitherRootNamespace),
+	},
+	{
+		reason:  "other controllers than istiod enforce no AuthorizationPolicy",
+		fields:  []string{"gatewayClassName"},
+		inOwner: atOwnerIf(changesController, anyPolicy),
+	},
+	{
+		reason:  "the server starts to serve the requests that it redirected to HTTPS",
+		fields:  []string{"*.tls.httpsRedirect"},
+		inOwner: atOwnerIf(stopsRedirecting, anyPolicy),
+	},
+	{
+		reason:  "it decides what a gateway knows about a client",
+		fields:  []string{"listeners[*].protocol", "listeners[*].tls.mode", "servers[*].protocol", "servers[*].port.protocol", "servers[*].tls.mode"},
+		inOwner: atOwnerIf(isReplaced, testsAny(dnf.Source, dnf.ServerName)),
+	},
+	{
+		reason:  "an Istio Gateway may move to pods that have other policies",
+		fields:  []string{"selector.*"},
+		inOwner: atOwnerIf(lacksPodsOfOwner, anyPolicy),
+	},
+}
+
+// A selectPolicies returns the test for the policies whose effect depends on c.
+type selectPolicies = func(e *resourceEdits, c *changedSetting) policyTest
+
+// dependents looks up c in [settingDependencies].
+func (e *resourceEdits) dependents(c *changedSetting) policyTest {
+	for _, row := range settingDependencies {
+		if !matchesAny(row.fields, c.Field) {
+			continue
 		}
-	}
-	if c.Owner != (istio.Object{}) {
-		return e.ownerDependency(c)
-	}
-	switch {
-	case addressField().MatchString(c.Field):
-		return addressDependency(c.Field)
-	case strings.HasSuffix(c.Field, "gatewayTopology.forwardClientCertDetails"):
-		return testsClientCertificate
-	case identityField().MatchString(c.Field):
-		return testsAny(dnf.Source)
-	case strings.HasPrefix(c.Field, "meshConfig.discoverySelectors"):
-		return e.leavesOrEntersDiscovery
-	case c.Field == "meshConfig.trustDomain" || (c.Field == "meshConfig.trustDomainAliases" && !e.FoundChanges):
-		if len(e.after.Options.TrustDomains) == 0 {
-			return e.namesChangedTrustDomain()
+		selects := row.inOwner
+		if c.Owner == (istio.Object{}) {
+			selects = row.inInstallation
 		}
-	case e.FoundChanges:
-		// The remaining settings are evaluated if they are in a MeshConfig that was read.
-		// A change may be their effect.
-	case pathField().MatchString(c.Field) && !e.keepsPathHandling(c):
-		return testsPathValues
-	case c.Field == "meshConfig.rootNamespace":
-		roots := []string{cmp.Or(c.was, defaultRootNamespace), cmp.Or(c.is, defaultRootNamespace)}
-		return func(p *istio.Policy) bool {
-			return slices.Contains(roots, p.Namespace) && e.before.Manifests.Policy(p.Namespace, p.Name) != nil
+		if selects == nil {
+			break
 		}
+		return selects(e, c)
 	}
 	return noPolicy
 }
 
-// keepsPathHandling reports whether the policies see the same paths although c changes,
-// because it restates the mode or is overridden.
-func (e *edit) keepsPathHandling(c *changedSetting) bool {
+func policiesThat(test policyTest) selectPolicies {
+	return func(*resourceEdits, *changedSetting) policyTest { return test }
+}
+
+// unlessChangesFound is for a setting that the comparison evaluates if it is in a MeshConfig
+// that was read. A change that the report lists may then be its effect.
+func unlessChangesFound(selects selectPolicies) selectPolicies {
+	return func(e *resourceEdits, c *changedSetting) policyTest {
+		if e.FoundChanges {
+			return noPolicy
+		}
+		return selects(e, c)
+	}
+}
+
+// atOwnerIf selects those of the owner's policies that pass test, if the change meets condition.
+func atOwnerIf(condition func(*resourceEdits, *changedSetting) bool, test policyTest) selectPolicies {
+	return func(e *resourceEdits, c *changedSetting) policyTest {
+		if !condition(e, c) {
+			return noPolicy
+		}
+		applies := e.appliesTo(c.Owner)
+		return func(p *istio.Policy) bool { return applies(p) && test(p) }
+	}
+}
+
+// atOrBehindOwner is like atOwnerIf, but any policy may be behind a gateway.
+func atOrBehindOwner(test policyTest) selectPolicies {
+	return func(e *resourceEdits, c *changedSetting) policyTest {
+		if e.isGateway(c.Owner) {
+			return test
+		}
+		return atOwnerIf(always, test)(e, c)
+	}
+}
+
+func always(*resourceEdits, *changedSetting) bool { return true }
+
+func isReplaced(_ *resourceEdits, c *changedSetting) bool { return c.before != "" && c.after != "" }
+
+// changesController reports whether istiod is likely to run the Gateways of only one class.
+func changesController(_ *resourceEdits, c *changedSetting) bool {
+	return strings.Contains(c.before, "istio") != strings.Contains(c.after, "istio")
+}
+
+func usersOfProvider(_ *resourceEdits, c *changedSetting) policyTest {
+	provider := c.Field[strings.Index(c.Field, "[")+1 : strings.LastIndex(c.Field, "].envoyExtAuthz")]
+	return func(p *istio.Policy) bool { return p.Spec.GetProvider().GetName() == provider }
+}
+
+func inEitherRootNamespace(e *resourceEdits, c *changedSetting) policyTest {
+	roots := []string{cmp.Or(c.before, defaultRootNamespace), cmp.Or(c.after, defaultRootNamespace)}
+	return func(p *istio.Policy) bool {
+		return slices.Contains(roots, p.Namespace) && e.before.Manifests.Policy(p.Namespace, p.Name) != nil
+	}
+}
+
+// testingChangedPaths selects the policies that test paths, unless they see the same paths
+// because c restates the mode or is overridden.
+func testingChangedPaths(e *resourceEdits, c *changedSetting) policyTest {
 	was, is := e.before.Manifests.MeshConfig, e.after.Manifests.MeshConfig
 	wasRead := !proto.Equal(was.GetPathNormalization(), is.GetPathNormalization()) ||
 		!proto.Equal(was.GetDefaultConfig().GetConnectionSettings(), is.GetDefaultConfig().GetConnectionSettings())
 	// The options do not tell rejecting a path from unescaping it.
-	stopsRejecting := c.was == "REJECT_REQUEST"
+	stopsRejecting := c.before == "REJECT_REQUEST"
 	isMeshWide := strings.HasPrefix(c.Field, manifest.MeshConfigField)
-	return isMeshWide && wasRead && !stopsRejecting && e.before.PathOptions == e.after.PathOptions
-}
-
-// stopsRedirecting reports whether c makes a server of an Istio Gateway serve the requests
-// that it redirected to HTTPS.
-func (e *edit) stopsRedirecting(c *changedSetting) bool {
-	server, isRedirect := strings.CutSuffix(c.Field, ".tls.httpsRedirect")
-	protocol := e.after.Manifests.Settings()[c.Owner][server+".port.protocol"] // empty if the server was deleted
-	return isRedirect && c.was == "true" && manifest.IsPlainHTTP(protocol)
-}
-
-// ownerDependency is like [edit.dependency] for a setting of a Gateway, Service or workload.
-func (e *edit) ownerDependency(c *changedSetting) policyTest {
-	isReplaced := c.was != "" && c.is != ""
-	var test policyTest
-	switch {
-	case strings.HasSuffix(c.Field, "gatewayTopology.forwardClientCertDetails"):
-		return testsClientCertificate
-	case addressField().MatchString(c.Field) && e.isGateway(c.Owner):
-		return addressDependency(c.Field) // also behind the gateway
-	case addressField().MatchString(c.Field):
-		test = addressDependency(c.Field)
-	case c.Field == "gatewayClassName" && isIstioClass(c.was) != isIstioClass(c.is):
-		test = anyPolicy
-	case pathField().MatchString(c.Field):
-		test = testsPathValues
-	case e.stopsRedirecting(c):
-		test = anyPolicy
-	case protocolField().MatchString(c.Field) && isReplaced:
-		test = testsAny(dnf.Source, dnf.ServerName)
-	case strings.HasPrefix(c.Field, "selector.") && !e.showsPodsOf(c.Owner):
-		test = anyPolicy
-	default:
+	if isMeshWide && wasRead && !stopsRejecting && e.before.PathOptions == e.after.PathOptions {
 		return noPolicy
 	}
-	applies := e.appliesTo(c.Owner)
-	return func(p *istio.Policy) bool { return applies(p) && test(p) }
+	return testsPathValues
 }
 
-// isIstioClass reports whether istiod is likely to run the Gateways of a class. Other
-// controllers enforce no AuthorizationPolicy.
-func isIstioClass(class string) bool { return strings.Contains(class, "istio") }
+func stopsRedirecting(e *resourceEdits, c *changedSetting) bool {
+	server := strings.TrimSuffix(c.Field, ".tls.httpsRedirect")
+	protocol := e.after.Manifests.Settings()[c.Owner][server+".port.protocol"] // empty if the server was deleted
+	return c.before == "true" && manifest.IsPlainHTTP(protocol)
+}
 
-func (e *edit) isGateway(o istio.Object) bool {
+func (e *resourceEdits) isGateway(o istio.Object) bool {
 	set := e.after.Manifests
 	if s := set.Service(o); s != nil {
 		return set.IsGateway(o.Namespace, s.Selector)
@@ -143,21 +232,21 @@ func isClassicGateway(o istio.Object) bool {
 	return o.Kind == "Gateway" && o != manifest.GatewayObject(o.Namespace, o.Name)
 }
 
-// showsPodsOf reports whether the old revision has the pods that an Istio Gateway selects.
-func (e *edit) showsPodsOf(gateway istio.Object) bool {
+// lacksPodsOfOwner reports whether the old revision lacks the pods that an Istio Gateway selects.
+func lacksPodsOfOwner(e *resourceEdits, c *changedSetting) bool {
 	selector := map[string]string{}
-	for field, value := range e.before.Manifests.Settings()[gateway] {
+	for field, value := range e.before.Manifests.Settings()[c.Owner] {
 		if label, ok := strings.CutPrefix(field, "selector."); ok {
 			selector[label] = value
 		}
 	}
-	return slices.ContainsFunc(e.before.Manifests.Mesh.Workloads, func(w istio.Workload) bool {
+	return !slices.ContainsFunc(e.before.Manifests.Mesh.Workloads, func(w istio.Workload) bool {
 		return mesh.Selects(selector, w.Labels)
 	})
 }
 
 // appliesTo returns the test for the policies that may protect owner.
-func (e *edit) appliesTo(owner istio.Object) policyTest {
+func (e *resourceEdits) appliesTo(owner istio.Object) policyTest {
 	set := e.after.Manifests
 	if isClassicGateway(owner) { // Its pods may be in any namespace.
 		return func(p *istio.Policy) bool {
@@ -176,70 +265,12 @@ func (e *edit) appliesTo(owner istio.Object) policyTest {
 	return func(p *istio.Policy) bool { return applies[p] }
 }
 
-func addressDependency(field string) policyTest {
-	if strings.HasSuffix(field, "numTrustedProxies") {
-		return testsAny(dnf.RemoteIP)
+// namingChangedTrustDomain selects the policies that name a trust domain that only one
+// revision has. A comparison uses the same identity on both sides, so it misses that effect.
+func namingChangedTrustDomain(e *resourceEdits, _ *changedSetting) policyTest {
+	if len(e.after.Options.TrustDomains) > 0 { // The option overrides the setting.
+		return noPolicy
 	}
-	return testsAny(dnf.RemoteIP, dnf.SourceIP)
-}
-
-// leavesOrEntersDiscovery reports whether istiod may start or stop watching the
-// namespace of p.
-func (e *edit) leavesOrEntersDiscovery(p *istio.Policy) bool {
-	was, knowsBefore := isDiscovered(e.before.Manifests, p.Namespace)
-	is, knowsAfter := isDiscovered(e.after.Manifests, p.Namespace)
-	wasRead := e.before.Manifests.MeshConfig != nil && e.after.Manifests.MeshConfig != nil
-	isKnown := knowsBefore && knowsAfter && wasRead
-	return !isKnown || was != is
-}
-
-// relabeledNamespaces describes the Namespaces with policies that start or stop matching
-// the discovery selectors because their labels change.
-func (e *edit) relabeledNamespaces() (found []Gap) {
-	before, after := e.before.Manifests, e.after.Manifests
-	if len(after.MeshConfig.GetDiscoverySelectors()) == 0 {
-		return nil
-	}
-	for _, p := range e.lastingPolicies() {
-		was, knowsBefore := isDiscovered(before, p.Namespace)
-		is, knowsAfter := isDiscovered(after, p.Namespace)
-		isRelabeled := !maps.Equal(before.NamespaceLabels(p.Namespace), after.NamespaceLabels(p.Namespace))
-		isKnown := knowsBefore && knowsAfter
-		if isRelabeled && isKnown && was != is {
-			found = append(found, Gap{
-				Message: fmt.Sprintf("the new labels of Namespace %s change whether it matches discoverySelectors, "+
-					"and so whether istiod reads its policies", p.Namespace),
-				Subject: "labels of Namespace " + p.Namespace,
-				Content: []string{fmt.Sprint(after.NamespaceLabels(p.Namespace))},
-			})
-		}
-	}
-	return found
-}
-
-// isDiscovered reports whether the discovery selectors of set match namespace, and
-// whether the input shows that.
-func isDiscovered(set *manifest.Set, namespace string) (discovered, known bool) {
-	selectors := set.MeshConfig.GetDiscoverySelectors()
-	if len(selectors) == 0 || namespace == set.RootNamespace() {
-		return true, true
-	}
-	_, known = set.NamespaceWaypoint(namespace)
-	for _, in := range selectors {
-		selector := mesh.LabelSelector{MatchLabels: in.GetMatchLabels()}
-		for _, x := range in.GetMatchExpressions() {
-			selector.MatchExpressions = append(selector.MatchExpressions,
-				mesh.LabelExpression{Key: x.GetKey(), Operator: x.GetOperator(), Values: x.GetValues()})
-		}
-		discovered = discovered || selector.SelectsNamespace(namespace, set.NamespaceLabels(namespace))
-	}
-	return discovered, known
-}
-
-// namesChangedTrustDomain returns the test for the policies that have a trust domain that
-// only one revision has. A comparison uses the same identity on both sides, although
-// every client's identity changes with the trust domain.
-func (e *edit) namesChangedTrustDomain() policyTest {
 	was, is := e.before.Manifests.TrustDomains(), e.after.Manifests.TrustDomains()
 	if slices.Equal(was, is) { // The setting is in values that were not evaluated.
 		return testsAny(dnf.Source)

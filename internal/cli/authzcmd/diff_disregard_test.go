@@ -3,6 +3,7 @@ package authzcmd
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -349,7 +351,7 @@ func TestDisregardKeepsEditsApart(t *testing.T) {
 	report, code = diffTrees(t, edit(), edit("4180", "4181", "/me*", "/you*"), append(provider, "-o", "json")...)
 	var result struct{ Differences []struct{ Commands []string } }
 	testutil.NoError(t, json.Unmarshal([]byte(report), &result))
-	if commands := fmt.Sprint(result); code != exitDenied || strings.Contains(commands, editValuePrefix) {
+	if commands := fmt.Sprint(result); code != exitDenied || strings.Contains(commands, policydiff.EditIDPrefix) {
 		t.Errorf("with a changed decision: exit code = %d and commands = %s, want 1 and no value", code, commands)
 	}
 }
@@ -449,5 +451,29 @@ func TestUncomparedTargetListsWaypointsOnOneLine(t *testing.T) {
 	const want = "choose one with --waypoint: shop/w1 shop/w2; to accept this edit"
 	if code != exitError || !strings.Contains(report, want) {
 		t.Errorf("exit code %d, want %d and %q in the report:\n%s", code, exitError, want, report)
+	}
+}
+
+// TestEditIDsOfEarlierReleasesStillApply guards the values that users keep in their
+// pipelines. The file has those that 4db85e467 printed, and must not be regenerated.
+func TestEditIDsOfEarlierReleasesStillApply(t *testing.T) {
+	released := map[string]string{}
+	for line := range strings.Lines(string(testutil.Must(os.ReadFile("testdata/edit-ids.txt")))) {
+		ids, name, _ := strings.Cut(strings.TrimSpace(line), " ")
+		released[name] = ids
+	}
+	for _, edit := range incompleteEdits() {
+		ids, isReleased := released[edit.name]
+		if !isReleased {
+			continue
+		}
+		delete(released, edit.name)
+		report, _ := diffTrees(t, edit.before, edit.after, append(slices.Clip(edit.flags), "--disregard", ids)...)
+		if strings.Contains(report, "pass --disregard") {
+			t.Errorf("%s: the released values %s do not accept the edit:\n%s", edit.name, ids, report)
+		}
+	}
+	if len(released) > 0 {
+		t.Errorf("these released values have no edit to test: %v", released)
 	}
 }

@@ -88,7 +88,7 @@ func TestDiffAcceptsUnchangedSidecar(t *testing.T) {
 			istioYAML("Sidecar", "default", "egress: [{hosts: ["+hosts+"]}]") + policyYAML("p", "rules: [{from: [{source: {namespaces: [web]}}]}]")
 	}
 	runCommandCases(t, []commandCase{
-		{"unchanged", diffSides(input("a", "other/*"), input("b", "other/*")), "diff a.yaml b.yaml", exitOK, unchangedSidecarNote},
+		{"unchanged", diffSides(input("a", "other/*"), input("b", "other/*")), "diff a.yaml b.yaml", exitOK, "unchanged Sidecar resources were not evaluated"},
 		{"changed", diffSides(input("a", "./*"), input("a", "other/*")), "diff a.yaml b.yaml", exitError, "applies differently"},
 	})
 }

@@ -20,9 +20,6 @@ type skippedFile struct {
 	manifest.Skipped
 	// MayAffectResult is true if evaluating this file could change the result.
 	MayAffectResult bool `json:"affectsResult"`
-	// Changed is set by "waypoint authz diff" if the file differs between the
-	// old and the new input.
-	Changed bool `json:"changed,omitempty"`
 }
 
 // skippedFiles lists the relevant input files that a subcommand could not
@@ -37,9 +34,7 @@ func listSkippedManifestFiles(set *manifest.Set, targets ...istio.Object) skippe
 	var out skippedFiles
 	for i := range set.SkippedInputs {
 		skipped := &set.SkippedInputs[i]
-		affects := (len(targets) == 0 && skipped.Impact >= manifest.ImpactUnknown) ||
-			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.MayAffectTarget(skipped, o) })
-		out = append(out, skippedFile{Skipped: *skipped, MayAffectResult: affects})
+		out = append(out, skippedFile{Skipped: *skipped, MayAffectResult: set.MayAffect(skipped, targets...)})
 	}
 	return out
 }

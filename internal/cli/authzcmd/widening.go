@@ -13,7 +13,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
-	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
 // A widening is a group of denied requests to one destination that further
@@ -36,24 +35,9 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 	}) {
 		return nil, nil
 	}
-	di := differ{
-		sets:           [2]*manifest.Set{before, after},
-		maxRequests:    witness.DefaultMaxRequests,
-		forSuggestions: true,
-		ledger:         newEditLedger(),
-	}
-	path, err := normalizationOptions(before, "")
+	found, err := policydiff.CompareAdditions(before, after)
 	if err != nil {
 		return nil, err
-	}
-	di.normalization[0] = path
-	di.normalization[1] = path
-	found, err := di.compareTargets()
-	if err != nil {
-		return nil, err
-	}
-	if len(di.uncompared) > 0 {
-		return nil, errors.New("cannot check whether access would widen: " + di.uncompared[0])
 	}
 	var all []widening
 	for _, d := range found {
@@ -63,12 +47,12 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 			if !mayBeDenied || is == was || is == policydiff.Denied {
 				continue
 			}
-			for _, name := range d.Targets {
-				all = append(all, widening{di.parseTarget(name), change})
+			for _, destination := range d.Destinations {
+				all = append(all, widening{destination.Object, change})
 			}
 		}
 	}
-	if all == nil && di.stoppedAtLimit() {
+	if all == nil && slices.ContainsFunc(found, func(d *policydiff.Difference) bool { return d.Coverage.SearchLimitReached }) {
 		return nil, errors.New("cannot check whether access would widen: the search stopped at its limit")
 	}
 	return all, nil

@@ -31,11 +31,11 @@ func (c *comparison) clientClasses() []clientClass {
 		accounts, namespaces []solver.Formula
 	}
 	var kinds []*kind
-	byKey := map[string]*kind{}
+	byKey := map[Pair[string]]*kind{}
 	kindOf := func(identity string) *kind {
-		key := ""
-		for _, ev := range []*evaluator{c.was, c.is} {
-			key += ev.pathOptions.ClientKey(ev.Manifests, identity)
+		key := Pair[string]{
+			Before: c.before.pathOptions.ClientKey(c.before.Manifests, identity),
+			After:  c.after.pathOptions.ClientKey(c.after.Manifests, identity),
 		}
 		if byKey[key] == nil {
 			byKey[key] = &kind{identity: identity}
@@ -57,8 +57,8 @@ func (c *comparison) clientClasses() []clientClass {
 			accounts = append(accounts, s.Or(members...))
 		}
 	}
-	for _, name := range slices.Concat(c.was.Manifests.Namespaces(), c.is.Manifests.Namespaces()) {
-		if k := kindOf(c.is.Manifests.Principal(name, "somebody")); k != stranger {
+	for _, name := range slices.Concat(c.before.Manifests.Namespaces(), c.after.Manifests.Namespaces()) {
+		if k := kindOf(c.after.Manifests.Principal(name, "somebody")); k != stranger {
 			member := s.Matches(solver.View{}, solver.Identity, new(authz.Contains("/ns/"+name+"/sa/")))
 			k.namespaces = append(k.namespaces, member)
 			namespaces = append(namespaces, member)
@@ -130,7 +130,7 @@ func (c *comparison) ports() []uint16 {
 	if all == nil {
 		return []uint16{c.options.DefaultRequest.Port}
 	}
-	for _, plan := range []*proxypath.Chains{c.was.plans[0], c.is.plans[0]} {
+	for _, plan := range []*proxypath.Chains{c.before.defaultPlan(), c.after.defaultPlan()} {
 		all = append(all, plan.ListenerPorts()...)
 	}
 	slices.Sort(all)

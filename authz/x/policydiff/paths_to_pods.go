@@ -11,22 +11,22 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-// This file finds the new ways that come from ports, selectors and labels.
+// This file finds the new access paths that come from ports, selectors and labels.
 
-// newWaysToPods returns the ports of Services that start to lead to a port of some pods.
-func (e *edit) newWaysToPods() (all []candidate) {
+// newPathsToPods returns the ports of Services that start to lead to a port of some pods.
+func (e *resourceEdits) newPathsToPods() (all []possibleDetour) {
 	before, after := e.before.Manifests, e.after.Manifests
-	aliases := Aliases(before, after)
+	second := SecondServices(before, after)
 	unseen := unseenPods(before)
 	for i := range after.Mesh.Services {
 		s := &after.Mesh.Services[i]
 		old := before.Service(e.oldName(s.Object))
-		isCompared := old == nil && aliases[s.Object] != nil
+		isCompared := old == nil && second[s.Object] != nil
 		if s.Headless || isCompared {
 			continue
 		}
 		for _, pods := range e.podsOf(s, old, unseen[s.Namespace]) {
-			all = append(all, e.newWaysThrough(s, old, pods)...)
+			all = append(all, e.newPathsThrough(s, old, pods)...)
 		}
 		if old != nil && e.concerns(s.Object) {
 			all = append(all, e.renumberedPorts(s, old)...)
@@ -36,7 +36,7 @@ func (e *edit) newWaysToPods() (all []candidate) {
 }
 
 // A podVersions holds the same pods in the old and the new revision.
-type podVersions struct{ was, is *istio.Workload }
+type podVersions = Pair[*istio.Workload]
 
 // unseenPods returns, by namespace, the pods that Services select and that set lacks.
 // Each has the name and the selector of its Service.
@@ -54,7 +54,7 @@ func unseenPods(set *manifest.Set) map[string][]*istio.Workload {
 
 // podsOf returns the pods of the old revision that s may select in the new one. old is
 // the old version of s, or nil.
-func (e *edit) podsOf(s, old *istio.Service, unseen []*istio.Workload) (all []podVersions) {
+func (e *resourceEdits) podsOf(s, old *istio.Service, unseen []*istio.Workload) (all []podVersions) {
 	if len(s.Selector) == 0 {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (e *edit) podsOf(s, old *istio.Service, unseen []*istio.Workload) (all []po
 
 // oldWorkload returns the old version of w, or nil if it has none. Of conflicting
 // definitions, it prefers one with the same labels.
-func (e *edit) oldWorkload(w *istio.Workload) *istio.Workload {
+func (e *resourceEdits) oldWorkload(w *istio.Workload) *istio.Workload {
 	versions := e.oldWorkloads[e.oldName(workloadObject(w))]
 	if len(versions) == 0 {
 		return nil
@@ -112,28 +112,28 @@ func podPort(set *manifest.Set, service istio.Object, port uint16, pods *istio.W
 	return set.TargetPort(service, port)
 }
 
-// newWaysThrough returns the ports of s that start to lead to a port of pods.
-func (e *edit) newWaysThrough(s, old *istio.Service, pods podVersions) (all []candidate) {
+// newPathsThrough returns the ports of s that start to lead to a port of pods.
+func (e *resourceEdits) newPathsThrough(s, old *istio.Service, pods podVersions) (all []possibleDetour) {
 	before := e.before.Manifests
 	for _, port := range s.Ports {
-		target := podPort(e.after.Manifests, s.Object, port.Number, pods.is)
+		target := podPort(e.after.Manifests, s.Object, port.Number, pods.After)
 		ledThere := func(service *istio.Service, number uint16) bool {
-			selects := len(service.Selector) > 0 && mesh.Selects(service.Selector, pods.was.Labels)
-			return selects && !service.Headless && podPort(before, service.Object, number, pods.was) == target
+			selects := len(service.Selector) > 0 && mesh.Selects(service.Selector, pods.Before.Labels)
+			return selects && !service.Headless && podPort(before, service.Object, number, pods.Before) == target
 		}
 		if old != nil && hasPort(old, port.Number) && ledThere(old, port.Number) {
 			continue
 		}
-		c := candidate{
-			way:         serviceWay(s, port.Number),
+		c := possibleDetour{
+			accessPath:  servicePath(s, port.Number),
 			description: describePort(s, port.Number),
-			content:     fmt.Sprint(s.Selector, pods.is.Name, target),
+			content:     fmt.Sprint(s.Selector, pods.After.Name, target),
 		}
-		involved := []istio.Object{s.Object, workloadObject(pods.is)}
-		for _, service := range before.ServicesOf(pods.was) {
+		involved := []istio.Object{s.Object, workloadObject(pods.After)}
+		for _, service := range before.ServicesOf(pods.Before) {
 			for _, p := range service.Ports {
 				if ledThere(service, p.Number) {
-					c.old = append(c.old, serviceWay(service, p.Number))
+					c.old = append(c.old, servicePath(service, p.Number))
 					involved = append(involved, service.Object)
 				}
 			}
@@ -147,7 +147,7 @@ func (e *edit) newWaysThrough(s, old *istio.Service, pods podVersions) (all []ca
 
 // renumberedPorts pairs the ports that s gains with those that it loses. An application
 // often moves to another port together with its Service.
-func (e *edit) renumberedPorts(s, old *istio.Service) (all []candidate) {
+func (e *resourceEdits) renumberedPorts(s, old *istio.Service) (all []possibleDetour) {
 	for _, added := range s.Ports {
 		if hasPort(old, added.Number) {
 			continue
@@ -161,20 +161,20 @@ func (e *edit) renumberedPorts(s, old *istio.Service) (all []candidate) {
 			removed = removed[i : i+1]
 		}
 		for _, p := range removed {
-			all = append(all, candidate{
-				way:         serviceWay(s, added.Number),
+			all = append(all, possibleDetour{
+				accessPath:  servicePath(s, added.Number),
 				description: describePort(s, added.Number),
 				content:     fmt.Sprint(p.Number, " ", target),
-				old:         []way{serviceWay(old, p.Number)},
+				old:         []accessPath{servicePath(old, p.Number)},
 			})
 		}
 	}
 	return all
 }
 
-// replacedWaypoints returns a way to any Service of each Namespace that changes its
+// replacedWaypoints returns a path to any Service of each Namespace that changes its
 // waypoint and has no Service in the input, so that no comparison shows the effect.
-func (e *edit) replacedWaypoints() (all []candidate) {
+func (e *resourceEdits) replacedWaypoints() (all []possibleDetour) {
 	for _, namespace := range e.after.Manifests.Namespaces() {
 		was, _ := e.before.Manifests.NamespaceWaypoint(namespace)
 		is, _ := e.after.Manifests.NamespaceWaypoint(namespace)
@@ -183,11 +183,11 @@ func (e *edit) replacedWaypoints() (all []candidate) {
 		if !isReplaced || hasServices || !e.concerns(*was) {
 			continue
 		}
-		all = append(all, candidate{
-			way:         way{entry: istio.Object{Kind: "Service", Namespace: namespace, Name: "any"}, host: "*"},
+		all = append(all, possibleDetour{
+			accessPath:  accessPath{entry: istio.Object{Kind: "Service", Namespace: namespace, Name: "any"}, host: anyHost},
 			description: fmt.Sprintf("the Services of Namespace %s stop using %s, and may receive", namespace, manifest.ObjectName(*was)),
 			content:     fmt.Sprint(is),
-			old:         []way{{entry: *was, host: "*"}},
+			old:         []accessPath{{entry: *was, host: anyHost}},
 		})
 	}
 	return all
@@ -197,8 +197,8 @@ func hasPort(s *istio.Service, number uint16) bool {
 	return slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == number })
 }
 
-func serviceWay(s *istio.Service, port uint16) way {
-	return way{entry: s.Object, port: port, host: "*", includesPods: true}
+func servicePath(s *istio.Service, port uint16) accessPath {
+	return accessPath{entry: s.Object, port: port, host: anyHost, includesPods: true}
 }
 
 func describePort(s *istio.Service, port uint16) string {

@@ -117,8 +117,8 @@ func TestPoliciesDependOnSettings(t *testing.T) {
 		for p := range slices.Chunk(was.Policies, 1) {
 			before.Manifests = was.WithPolicies(p)
 			after.Manifests = is.WithPolicies(p)
-			gaps := policydiff.FindGaps(before, after, policydiff.GapOptions{FoundChanges: test.foundChanges})
-			if gaps.Incomplete != nil {
+			edits, _ := policydiff.FindResourceEdits(before, after, policydiff.ResourceOptions{FoundChanges: test.foundChanges})
+			if edits != nil {
 				got = append(got, p[0].Name)
 			}
 		}
@@ -128,18 +128,19 @@ func TestPoliciesDependOnSettings(t *testing.T) {
 	}
 }
 
-// A gapCase has a part of the messages of its gaps, or "" if it has no gap.
-type gapCase struct {
+// A uncomparedCase has a part of the messages of its gaps, or "" if it has no gap.
+type uncomparedCase struct {
 	edit edit
 	want string
 }
 
-func checkGaps(t *testing.T, o policydiff.GapOptions, cases map[string]gapCase) {
+func checkUncompared(t *testing.T, o policydiff.ResourceOptions, cases map[string]uncomparedCase) {
 	t.Helper()
 	for name, test := range cases {
 		before, after := test.edit.revisions(t)
 		var messages []string
-		for _, g := range policydiff.FindGaps(before, after, o).Incomplete {
+		edits, _ := policydiff.FindResourceEdits(before, after, o)
+		for _, g := range edits {
 			messages = append(messages, g.Message)
 		}
 		got := strings.Join(messages, "\n")
@@ -155,7 +156,7 @@ func TestSettingsConcernOnlyEnforcedPolicies(t *testing.T) {
 	dryRun := strings.Replace(office, "metadata: {", "metadata: {annotations: {istio.io/dry-run: 'true'}, ", 1)
 	selective := meshConfig("discoverySelectors: [{matchLabels: {" + ambient + "}}]")
 	inRoot := namespace("istio-system", "") + policy("istio-system/p", "")
-	checkGaps(t, policydiff.GapOptions{}, map[string]gapCase{
+	checkUncompared(t, policydiff.ResourceOptions{}, map[string]uncomparedCase{
 		"dry run":                  {adding(shop()+dryRun, hops), ""},
 		"new policy":               {adding(shop(), office+hops), "numTrustedProxies"},
 		"unknown labels":           {edit{office + meshConfig(""), office + meshConfig("discoverySelectors: [{}]")}, "discoverySelectors"},
@@ -165,10 +166,10 @@ func TestSettingsConcernOnlyEnforcedPolicies(t *testing.T) {
 		"manifest of a namespace":  {adding(office+selective, namespace("shop", ambient)), ""},
 		"new policy in a new root": {adding(shop(), office+meshConfig("rootNamespace: shop")), ""},
 	})
-	checkGaps(t, policydiff.GapOptions{FoundChanges: true}, map[string]gapCase{
+	checkUncompared(t, policydiff.ResourceOptions{FoundChanges: true}, map[string]uncomparedCase{
 		"new policy with changes": {adding(shop(), office+hops), ""},
 	})
-	checkGaps(t, policydiff.GapOptions{Target: istio.Object{Kind: "Service", Namespace: "shop", Name: "cart"}}, map[string]gapCase{
+	checkUncompared(t, policydiff.ResourceOptions{Target: istio.Object{Kind: "Service", Namespace: "shop", Name: "cart"}}, map[string]uncomparedCase{
 		"policy of the target":     {adding(shop()+office, hops), "numTrustedProxies"},
 		"policy of another target": {adding(shop()+allow(atPay, "remoteIpBlocks: [10.0.0.0/8]"), hops), ""},
 		"policy of other pods":     {adding(shop()+allow("selector: {matchLabels: {app: pay}}", "remoteIpBlocks: [10.0.0.0/8]"), hops), ""},
@@ -195,7 +196,7 @@ func TestDetoursThroughWaypoints(t *testing.T) {
 	noHost := shop() + deny(atWaypoint, "hosts: [admin.example]")
 	version := service("v2", "app: cart, version: v2")
 
-	checkGaps(t, policydiff.GapOptions{}, map[string]gapCase{
+	checkUncompared(t, policydiff.ResourceOptions{}, map[string]uncomparedCase{
 		"prefix stripped":        {adding(noAdmin, route(strip)), "such as GET /v1/admin"},
 		"only a route":           {adding(noAdmin, route(routeTo("cart", "/v1"))), ""},
 		"outside the match":      {adding(noAdmin, route(routeTo("cart", "/v1/public", replacePrefix("/public")))), ""},
@@ -250,7 +251,7 @@ func TestDetoursThroughGateways(t *testing.T) {
 	stripped := gateways + deny(atEdge, "paths: ['/app/admin*']") + on("edge", routeTo("cart", "/app", replacePrefix("/")))
 	const newWay, newIdentity = "adds access from Gateway/shop/public", "with the identity of"
 
-	checkGaps(t, policydiff.GapOptions{}, map[string]gapCase{
+	checkUncompared(t, policydiff.ResourceOptions{}, map[string]uncomparedCase{
 		"same path":               {adding(office+on("edge", public), on("public", public)), "such as GET /pub"},
 		"other path":              {adding(office+on("edge", public), on("public", other)), ""},
 		"second of two paths":     {adding(office+on("edge", public), on("public", other, public)), newWay},
@@ -292,7 +293,7 @@ func TestDetoursThroughGateways(t *testing.T) {
 		{Kind: "Gateway", Namespace: "shop", Name: "public"}: newWay,
 		{Kind: "Service", Namespace: "shop", Name: "pay"}:    "",
 	} {
-		checkGaps(t, policydiff.GapOptions{Target: target}, map[string]gapCase{
+		checkUncompared(t, policydiff.ResourceOptions{Target: target}, map[string]uncomparedCase{
 			"for " + target.Name: {adding(office+on("edge", public), on("public", public)), want},
 		})
 	}
@@ -309,7 +310,7 @@ func TestDetoursToPods(t *testing.T) {
 	alias := service("alias", "app: pay")
 	const newWay = "adds access to its pods"
 
-	checkGaps(t, policydiff.GapOptions{}, map[string]gapCase{
+	checkUncompared(t, policydiff.ResourceOptions{}, map[string]uncomparedCase{
 		"selector moved":        {replacing(t, shop()+guardedPay, "selector: {app: cart}", "selector: {app: pay}"), newWay},
 		"moved to unseen pods":  {replacing(t, withoutPods+guardedPay, "selector: {app: cart}", "selector: {app: pay}"), newWay},
 		"moved to other pods":   {replacing(t, withoutPods+guardedPay, "selector: {app: cart}", "selector: {app: blog}"), ""},

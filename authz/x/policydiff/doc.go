@@ -1,0 +1,52 @@
+// Package policydiff compares two revisions of a mesh's manifests by the decisions of
+// their policies. It implements "waypoint authz diff".
+//
+// # Stages
+//
+// The caller loads the old and the new input. [Diff] pairs their variants, such as
+// Kustomize overlays, and takes each pair through these stages:
+//
+//  1. Prepare the two revisions, and find the policies that differ (edit.go).
+//  2. List the destinations, with one task for each of their protocols (destinations.go).
+//  3. Compare each destination (differences.go). [Compare] does this for one.
+//  4. Find the edits that those comparisons do not cover (uncompared.go).
+//  5. Report variants with the same changes together (variants.go).
+//
+// # How a result is proved
+//
+// Stage 2 finds the proxies that each kind of client may pass on its way to a destination,
+// in both revisions. A task whose proxies, routes and policies are the same in both needs
+// no search, and tasks with equal fingerprints share one. For the others, the solver looks
+// for a request that one revision allows and the other does not (prove.go), and the
+// evaluator, which the proxy also uses, must confirm each example. The result is:
+//
+//   - [Sampled] if the evaluator did not confirm an example, the path normalization
+//     changes, or the solver gave up. The solver's model is then too coarse, so generated
+//     requests are tried too, unless it ran out of steps (sampler.go).
+//   - Otherwise [Incomplete] if stage 4 found an edit in any variant, even one that the
+//     user has accepted.
+//   - Otherwise [Proved]: no request to the same name and port changes its decision in a
+//     way that the report does not list.
+//
+// # Terms
+//
+//   - A revision is the manifests from before or after the edit, and a side selects one.
+//   - A destination is what a client calls: a Service, a ServiceEntry, a Gateway, or the
+//     addresses of a workload's pods. The flag --for and the report call it a target.
+//   - A task is the comparison of one protocol of one destination. It is secondary if its
+//     changes mostly repeat those of others, which it then omits.
+//   - A fingerprint describes the proxies, routes and policies that decide some requests.
+//   - A case is one sequence of proxies that a request may pass. There are several if
+//     routes branch, or if the input leaves a fact open, such as the pods' data plane mode.
+//   - An outcome is a decision with its reason. A change is a group of requests that have
+//     the same old and the same new outcome. A difference holds the changes of a task.
+//   - A bypass is a request that a route starts to send past its backend's policies.
+//   - An uncompared edit may change a decision without the comparison showing it. Its ID,
+//     such as edit:0123456789abcdef0123, lets the user accept it.
+//   - A setting is a value that configures Istio or a proxy, such as a field of MeshConfig.
+//   - An access path is how some requests reach a backend: through a port of a Service, or
+//     through a route. A detour is a new access path that leads around a denial. Its
+//     requests have another name, port or path, so it is an uncompared edit.
+//
+// The API of this package may change in any release.
+package policydiff
