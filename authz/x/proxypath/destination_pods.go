@@ -461,8 +461,8 @@ func (f *pathFinder) findInboundProxyOfPods(
 	if len(precedingProxies) > 0 {
 		p.WaypointIdentity = WaypointIdentity(f.manifests, &precedingProxies[len(precedingProxies)-1])
 	}
-	for _, policy := range f.manifests.PoliciesFor(&p.Target.Target) {
-		if p.Target.IsSelectedBy(policy.Namespace, policy.Spec) {
+	for _, i := range f.manifests.PolicyIndexesFor(&p.Target.Target) {
+		if policy := &f.manifests.Policies[i]; p.Target.IsSelectedBy(policy.Namespace, policy.Spec) {
 			enforced += " " + policy.Namespace + "/" + policy.Name
 		}
 	}
