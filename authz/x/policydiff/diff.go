@@ -92,6 +92,9 @@ func Diff(inputs Pair[Input], o DiffOptions) ([]*DiffReport, error) {
 		report.Edits = withoutRepeats(slices.Concat(unpaired, report.Edits))
 		reports = append(reports, report)
 	}
+	if len(pairs) == 0 { // The inputs have no variant in common.
+		reports = append(reports, &DiffReport{Uncompared: Uncompared{Edits: unpaired}})
+	}
 	ids.assign(reports)
 	return groupVariants(reports), nil
 }

@@ -477,3 +477,15 @@ func TestEditIDsOfEarlierReleasesStillApply(t *testing.T) {
 		t.Errorf("these released values have no edit to test: %v", released)
 	}
 }
+
+func TestDiffIsIncompleteIfAllEnvironmentsAreRenamed(t *testing.T) {
+	from := func(namespace string) string { return allowYAML("web", serviceRef("cart"), "namespaces: ["+namespace+"]") }
+	before := tree{"dev/policy.yaml": from("dev"), "prod/policy.yaml": from("web")}
+	after := tree{"development/policy.yaml": from("dev"), "production/policy.yaml": from("'*'")}
+	for _, format := range []string{"text", "markdown", "json"} {
+		report, code := diffTrees(t, before, after, "-o", format)
+		if count := strings.Count(report, "exists in only one of the two inputs"); code != exitError || count != 4 {
+			t.Errorf("%s: exit code = %d with %d environments, want 2 with 4:\n%s", format, code, count, report)
+		}
+	}
+}
