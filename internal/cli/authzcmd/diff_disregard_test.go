@@ -479,7 +479,9 @@ func TestEditIDsOfEarlierReleasesStillApply(t *testing.T) {
 }
 
 func TestDiffIsIncompleteIfAllEnvironmentsAreRenamed(t *testing.T) {
-	from := func(namespace string) string { return allowYAML("web", serviceRef("cart"), "namespaces: ["+namespace+"]") }
+	from := func(namespace string) string {
+		return allowYAML("web", serviceRef("cart"), "namespaces: ["+namespace+"]")
+	}
 	before := tree{"dev/policy.yaml": from("dev"), "prod/policy.yaml": from("web")}
 	after := tree{"development/policy.yaml": from("dev"), "production/policy.yaml": from("'*'")}
 	for _, format := range []string{"text", "markdown", "json"} {
