@@ -88,6 +88,11 @@ func TestPluginUpdateThatDoesNotFitKeepsServing(t *testing.T) {
 				if p.Kind == problems.ConfigFailsClosed || strings.Contains(p.Reason, tc.wantNot) {
 					t.Errorf("got %+v, want nothing that fails closed or says %q", p, tc.wantNot)
 				}
+				for _, mistake := range p.Mistakes {
+					if strings.Contains(mistake.Effect, "a restart frees") != (tc.want == restart) {
+						t.Errorf("the effect is %q, but the reason says %q", mistake.Effect, tc.want)
+					}
+				}
 			}
 			// The heap of the test's process would make the proxy shed requests.
 			m.server.SetMemoryLimit(0)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -204,6 +205,32 @@ func TestWaypointProblemsAreShownSeparately(t *testing.T) {
 		waitForText(ctx, t, "#problems", text)
 	}
 	saveScreenshot(ctx, t, "waypoint.png")
+	if list := scriptErrors(); len(list) > 0 {
+		t.Errorf("script errors = %q, want none", list)
+	}
+}
+
+// TestMistakeIsShownOnce verifies that the ports of a Service share the entry for a
+// mistake, and that it lacks Envoy's names.
+func TestMistakeIsShownOnce(t *testing.T) {
+	const held = `{"kind":"config_behind","reason":"port %d","affects":"inbound-vip|%[1]d|http|cart.shop.svc.cluster.local",` +
+		`"serves":"last_good","since":"2026-01-01T00:00:00Z","services":["cart.shop.svc.cluster.local"],` +
+		`"mistakes":[{"source":"VirtualService shop/cart","detail":"invalid header","effect":"Requests are held","action":"Correct it."}]}`
+	responses := map[string]string{
+		"/top": `{"at":"2026-01-01T00:01:00Z","since":"2026-01-01T00:00:00Z","state":"LIVE","control":{"connected":true},"problems":[` +
+			fmt.Sprintf(held, 80) + "," + fmt.Sprintf(held, 81) + `]}`,
+	}
+	address := stubAdminResponses(t, startDemo(t), responses)
+	ctx, scriptErrors := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(address))
+	waitForText(ctx, t, "#verdict", "the waypoint has a problem")
+	runActions(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")))
+	for _, text := range []string{"VirtualService shop/cart: invalid header. Requests are held.", "Correct it.", "cart.shop"} {
+		waitForText(ctx, t, "#problems", text)
+	}
+	if text := evaluateScript[string](ctx, t, `document.querySelector("#problems").textContent`); strings.Contains(text, "inbound-vip") {
+		t.Errorf("the problems name a filter chain: %s", text)
+	}
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)
 	}

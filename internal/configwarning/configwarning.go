@@ -68,6 +68,10 @@ func IsMistake(warning string) bool {
 	return slices.ContainsFunc(mistakes, has)
 }
 
+// MentionsSupport reports whether an error is about a feature that only this proxy
+// lacks. Errors word that in more ways than warnings do, such as "is only supported".
+func MentionsSupport(text string) bool { return strings.Contains(text, "supported") }
+
 // IsSameAsEnvoy reports whether a warning is about a setting that has no effect in
 // Envoy either.
 func IsSameAsEnvoy(warning string) bool {

@@ -12,7 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestDocumentedMistakeInRoute follows the manual's example of a typo in a route.
+// TestDocumentedMistakeInRoute follows the manual's example of a typo in a route. A
+// test in e2e/fake checks the example's message.
 func TestDocumentedMistakeInRoute(t *testing.T) {
 	page := testutil.ReadFile(t, repoRoot+"docs/concepts/unsupported-configuration.md")
 	_, valid, _ := strings.Cut(page, "```yaml\n")
@@ -58,12 +59,6 @@ spec:
 	await("GET", "/sale", http.StatusOK, "X-Discount: 20")
 	await("PUT", "/sale", http.StatusForbidden, "")
 	await("POST", "/sale", http.StatusForbidden, "")
-	problems := d.waypointServer.Problems()
-	testutil.WaitFor(t, "the proxy to report a problem", func() bool { return len(problems.ListActiveProblems()) > 0 })
-	p := problems.ListActiveProblems()[0]
-	if want := fmt.Sprintf("%s (%s)\n     hint: %s\n", p.Reason, p.AffectedScope, p.Hint); !strings.Contains(page, want) {
-		t.Errorf("the page's output of waypoint status does not end with:\n%s", want)
-	}
 
 	publish(strings.Replace(valid, `"20"`, `"50%%"`, 1) + allow("GET, POST"))
 	await("POST", "/sale", http.StatusOK, "X-Discount: 50%\n")

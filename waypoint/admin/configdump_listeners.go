@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// inactiveChainNamespace is the metadata namespace that marks a filter chain whose
+// InactiveChainNamespace is the metadata namespace that marks a filter chain whose
 // newest version does not serve all of its requests. Its key "reason" says why.
-const inactiveChainNamespace = "gowaypoint.inactive"
+const InactiveChainNamespace = "gowaypoint.inactive"
 
 // buildListenersDump lists the newest version of each listener. Unlike Envoy, the
 // proxy activates a listener's chains separately. If some are not active, the
@@ -58,7 +58,7 @@ func inactiveChainsOf(listener string, all []config.InactiveChain) map[string]st
 }
 
 // markInactiveChains returns a copy of the packed listener in which the chains in
-// reasons have metadata under inactiveChainNamespace. It returns nil if it fails,
+// reasons have metadata under InactiveChainNamespace. It returns nil if it fails,
 // so that the chains never appear to be active.
 func markInactiveChains(packed *anypb.Any, reasons map[string]string) *anypb.Any {
 	l := &listenerv3.Listener{}
@@ -76,7 +76,7 @@ func markInactiveChains(packed *anypb.Any, reasons map[string]string) *anypb.Any
 		if chain.Metadata.FilterMetadata == nil {
 			chain.Metadata.FilterMetadata = map[string]*structpb.Struct{}
 		}
-		chain.Metadata.FilterMetadata[inactiveChainNamespace] = &structpb.Struct{
+		chain.Metadata.FilterMetadata[InactiveChainNamespace] = &structpb.Struct{
 			Fields: map[string]*structpb.Value{"reason": structpb.NewStringValue(reason)},
 		}
 	}

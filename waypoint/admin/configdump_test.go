@@ -309,7 +309,7 @@ func TestConfigDumpMarksInactiveChains(t *testing.T) {
 			continue // it was rejected
 		}
 		for _, chain := range active.GetFilterChains() {
-			if mark := chain.GetMetadata().GetFilterMetadata()[inactiveChainNamespace]; mark != nil {
+			if mark := chain.GetMetadata().GetFilterMetadata()[InactiveChainNamespace]; mark != nil {
 				marked = append(marked, chain.GetName()+": "+mark.GetFields()["reason"].GetStringValue())
 			}
 		}

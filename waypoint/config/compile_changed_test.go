@@ -85,7 +85,7 @@ func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	if !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) {
 		t.Errorf("UnsupportedFields = %+v, want %+v", got.UnsupportedFields, want.UnsupportedFields)
 	}
-	if !slices.Equal(got.Unapplied, want.Unapplied) {
+	if !reflect.DeepEqual(got.Unapplied, want.Unapplied) {
 		t.Errorf("Unapplied = %+v, want %+v", got.Unapplied, want.Unapplied)
 	}
 	if !slices.Equal(got.FailClosedResources, want.FailClosedResources) {

@@ -7,6 +7,7 @@ import (
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 
 	"github.com/gowaypoint/gowaypoint/internal/configwarning"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // A Note is an informational message in the compiler's [Report]. It states
@@ -19,6 +20,10 @@ type Note struct {
 	// is not harmless, because the plugin may be a guard. It is Text without the
 	// plugin's place in the filter chain.
 	SkippedPlugin string `json:"-"`
+	// Mistake explains SkippedPlugin, if the plugin is an HTTP filter.
+	Mistake problems.Mistake `json:"-"`
+	// IsRepeated is true if [Report.Unapplied] has the same error.
+	IsRepeated bool `json:"-"`
 	// Invalid is true if Envoy would reject the setting, so istiod gets a NACK.
 	Invalid bool `json:"-"`
 	// TypeURL and Name identify the xDS resource.

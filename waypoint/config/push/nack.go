@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
@@ -102,9 +101,11 @@ func (u *Updater) Problems() (all []problems.Problem) {
 		p := problems.Problem{
 			Kind:          problems.ConfigFailsClosed,
 			Reason:        b.Reason,
-			Hint:          troubleshootingHint(&b),
+			Hint:          troubleshootingHint(b.Mistakes),
 			AffectedScope: b.Resource,
 			TrafficImpact: problems.ServesNone,
+			Mistakes:      b.Mistakes,
+			Services:      b.Services,
 		}
 		if b.ServesLastGood {
 			p.Kind = problems.ConfigStale
@@ -139,16 +140,20 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	for _, n := range report.Notes {
 		reason := cmp.Or(n.SkippedPlugin, n.Text)
 		switch {
-		case noted[reason]:
+		case noted[reason], n.IsRepeated:
 		case n.SkippedPlugin != "":
 			noted[reason] = true
-			all = append(all, problems.Problem{
+			p := problems.Problem{
 				Kind:          problems.ExtensionSkipped,
 				Reason:        reason,
 				Hint:          "Fix the plugin. Until then, its checks and limits do not apply.",
 				AffectedScope: n.Resource,
 				TrafficImpact: problems.ServesAll,
-			})
+			}
+			if n.Mistake.Source != "" {
+				p.Mistakes = []problems.Mistake{n.Mistake}
+			}
+			all = append(all, p)
 		default:
 			noted[reason] = true
 			inexact(n.Text, n.Resource)
@@ -163,25 +168,13 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	return all
 }
 
-// troubleshootingHint returns advice on which Istio resources may have produced
-// b, a filter chain or cluster that the proxy could not apply. An example is
-// "Check the DestinationRule for HOST ...".
-//
-// istiod does not report which Istio resource set a field. The hint therefore
-// names the Service's host, which is the last part of the filter chain or
-// cluster name. If the name has no host, the result is "".
-func troubleshootingHint(b *config.UnappliedResource) string {
-	if b.TypeURL == xdsclient.TypeExtensionConfig {
-		return "Fix or revert the extension before a pod restarts."
-	}
-	host := istioname.ClusterHost(b.Resource)
-	switch {
-	case host == "":
+// troubleshootingHint returns [problems.Problem.Hint] for a part with the given
+// mistakes.
+func troubleshootingHint(mistakes []problems.Mistake) string {
+	if len(mistakes) == 0 {
 		return ""
-	case b.TypeURL == xdsclient.TypeCluster:
-		return "Check the DestinationRule for " + host + " and any EnvoyFilter that patches its cluster."
 	}
-	return "Check the most recently changed EnvoyFilter, WasmPlugin, TrafficExtension, VirtualService or HTTPRoute for " + host + "."
+	return "Check " + mistakes[0].Source + ". " + mistakes[0].Action
 }
 
 // activeConfigReport returns the report of unsupported settings in the
@@ -212,12 +205,15 @@ func (u *Updater) allUnappliedXDSResources() []config.UnappliedResource {
 			continue
 		}
 		for _, e := range u.XDS.Failures(url) {
-			out = append(out, config.UnappliedResource{
+			rejected := config.UnappliedResource{
 				Resource:       url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name,
 				Reason:         e.Failure.Details,
 				ServesLastGood: e.Accepted != nil,
 				TypeURL:        url,
-			})
+				Name:           e.Name,
+			}
+			rejected.ExplainRejection()
+			out = append(out, rejected)
 		}
 	}
 	return out

@@ -207,7 +207,7 @@ func TestUnsupportedUpdateIsReported(t *testing.T) {
 		if got := u.Behind(xdsclient.TypeListener); len(got) > 0 {
 			t.Errorf("listener NACKs = %v, want none", got)
 		}
-		if got := u.Problems(); len(got) != 1 || !strings.Contains(got[0].Hint, "DestinationRule for cart ") {
+		if got := u.Problems(); len(got) != 1 || !strings.Contains(got[0].Hint, "DestinationRule for cart.") {
 			t.Errorf("problems = %+v, want one that points to the DestinationRule", got)
 		}
 		u.mustPush(xdsclient.TypeCluster, cartClusterName, edsClusterJSON(cartClusterName, ""))

@@ -81,6 +81,12 @@ type Problem struct {
 	// is empty if the whole waypoint is affected.
 	AffectedScope string        `json:"affects,omitempty"`
 	TrafficImpact TrafficImpact `json:"serves"`
+	// Mistakes explains configuration that was not applied. It is empty if the
+	// cause is not in the user's objects, and for the proxies of earlier releases.
+	Mistakes []Mistake `json:"mistakes,omitempty"`
+	// Services lists the hosts whose requests the Mistakes affect. It is empty if
+	// those can be any.
+	Services []string `json:"services,omitempty"`
 	// AllClients is set for [CertificateRejected] if no client can connect to this
 	// pod. Without it, the fault may be that of one client.
 	AllClients bool `json:"all_clients,omitempty"`
