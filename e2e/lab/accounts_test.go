@@ -135,6 +135,7 @@ func (mt *meshTest) testAccounts(ctx context.Context, t *testing.T) {
 		"admin-service":  (*accountTest).adminService,
 		"tightened":      (*accountTest).tightenedService,
 		"held":           (*accountTest).heldService,
+		"held-move":      (*accountTest).heldServiceStays,
 	} {
 		t.Run(namespace, func(t *testing.T) { test(mt.newAccountTest(ctx, t, namespace)) })
 	}
@@ -237,25 +238,54 @@ func (a *accountTest) tightenedService() {
 	a.await("cart", enforced)
 }
 
+// discountFunctions set a header in the route of the Service cart. hold makes its
+// value invalid, and waits until the named waypoint reports that.
+const discountFunctions = `
+discount() { object gateway.networking.k8s.io/v1 HTTPRoute cart "parentRefs: [{kind: Service, group: '', name: cart}],
+	rules: [{filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: x-discount, value: '$1'}]}}],
+	backendRefs: [{name: cart, port: 80}]}]"; }
+hold() { discount 50%; for i in $(seq 30); do grep -A1 "are held" <(w status $1) && return; sleep 1; done; return 1; }
+`
+
 // heldService upgrades a waypoint that serves the version of a route from before
 // a mistake.
 func (a *accountTest) heldService() {
-	const route = `discount() { object gateway.networking.k8s.io/v1 HTTPRoute cart "parentRefs: [{kind: Service, group: '', name: cart}],
-		rules: [{filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: x-discount, value: '$1'}]}}],
-		backendRefs: [{name: cart, port: 80}]}]"; }
-		`
-	const held = "unsafe: waypoint held/cart-waypoint holds an earlier configuration"
-	a.run(route+"own cart; discount half", 0)
+	const mistake, restart = "unsafe: HTTPRoute held/cart: ", "would replace the pods of waypoint held/cart-waypoint"
+	a.run(discountFunctions+"own cart; discount half", 0)
 	a.await("cart", unenforced)
-	a.run(route+`discount 50%
-		for i in $(seq 30); do grep "update was not applied" <(w status cart-waypoint) && exit; sleep 1; done; exit 1`, 0)
-	a.run("w switch cart-waypoint --image $NEXT", 2, held, "x-discount")
-	a.run("w switch cart-waypoint --revert", 2, held)
-	a.run("IMAGE=$NEXT own cart", 2, held)
+	a.run(discountFunctions+"hold cart-waypoint", 0, "NO   HTTPRoute held/cart: ")
+	if out := a.run("w switch cart-waypoint --image $NEXT", 2, mistake, restart); strings.Count(out, "x-discount") != 1 {
+		a.t.Error("switch does not report the mistake exactly once")
+	}
+	a.run("w switch cart-waypoint --revert", 2, mistake, restart)
+	a.run("IMAGE=$NEXT own cart", 2, mistake, restart)
 	a.run("own cart", 0)
 	a.await("cart", unenforced)
-	a.run(route+"discount half; w status cart-waypoint --wait 30s; w switch cart-waypoint --image $NEXT --verify 0", 0)
+	a.run(discountFunctions+"discount half; w status cart-waypoint --wait 30s; w switch cart-waypoint --image $NEXT --verify 0", 0)
 	a.await("cart", unenforced)
+}
+
+// heldServiceStays tries to move a held Service to its own waypoint, and back. A
+// Service whose name is a prefix of the held one's can move.
+func (a *accountTest) heldServiceStays() {
+	const mistake, move = "unsafe: HTTPRoute held-move/cart: ", "would move Service held-move/cart away from waypoint held-move/"
+	a.run(discountFunctions+"enroll; app car; expose car; discount half; w status --wait 30s", 0)
+	a.await("cart", unenforced)
+	a.run(discountFunctions+"hold waypoint", 0)
+	a.run("own cart", 2, mistake, move+"waypoint")
+	a.run("own cart --canary 10%", 2, mistake, move+"waypoint")
+	a.run("w delete waypoint --yes", 2, mistake, move+"waypoint")
+	a.run("own car", 0)
+	a.await("car", unenforced)
+	a.await("cart", unenforced)
+
+	a.run(discountFunctions+"discount half; w status waypoint --wait 30s; own cart; hold cart-waypoint", 0)
+	a.run("w canary 0% --service-account cart --yes", 2, mistake, move+"cart-waypoint")
+	a.run("w canary 50% --service-account cart --yes", 2, mistake, move+"cart-waypoint")
+	a.run("w delete cart-waypoint --yes", 2, mistake, move+"cart-waypoint")
+	a.await("cart", unenforced)
+	a.run("w canary 0% --service-account cart --yes --force", 0)
+	a.await("cart", "500 500")
 }
 
 func (a *accountTest) onlyAccounts() {

@@ -24,7 +24,8 @@ func dashboardCommand() *cobra.Command {
 pods. The dashboard is read-only and accepts only local requests. It runs until
 you interrupt it.
 
-GATEWAY defaults to the namespace's only waypoint, or to "waypoint". You need
+GATEWAY defaults to the namespace's only waypoint, to "waypoint", or to the one
+that the namespace's labels name, which may be in another namespace. You need
 kubectl, and permission to list pods and to create pods/portforward.`,
 		Example: `  waypoint dashboard -n shop
   waypoint dashboard -n shop cart-waypoint --listen localhost:8000`,

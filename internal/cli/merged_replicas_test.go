@@ -92,3 +92,19 @@ func TestRecentRequestsOfReplicasAreMerged(t *testing.T) {
 		t.Errorf("the dashboard's /recent has %q, want %s", got, want)
 	}
 }
+
+func TestTapFindsSharedWaypoint(t *testing.T) {
+	_, kubectl := startReplicas(t)
+	const namespace = `{"kind": "Namespace", "metadata": {"name": "shop", "labels":
+		{"istio.io/use-waypoint": "waypoint", "istio.io/use-waypoint-namespace": "infra"}}}`
+	path := filepath.Join(t.TempDir(), "kubectl")
+	testutil.WriteFile(t, path, fmt.Sprintf(`case "$*" in
+*"namespace shop"*) echo '%s' ;;
+*infra*) exec sh %s "$@" ;;
+*) echo '{"items": []}' ;;
+esac`, namespace, strings.TrimPrefix(kubectl, "--kubectl=sh,")))
+	out, code := runCommand(t, "tap", "-n", "shop", "--last", "1", "--kubectl=sh,"+path)
+	if code != 0 || !strings.Contains(out, "Waypoint waypoint.infra") {
+		t.Errorf("tap exited with %d, want 0 and the waypoint of namespace infra; output:\n%s", code, out)
+	}
+}

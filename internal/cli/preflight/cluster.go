@@ -12,6 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
+	"github.com/gowaypoint/gowaypoint/internal/cli/gatewayroute"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
@@ -189,9 +190,23 @@ func (w *WaypointReport) check(ctx context.Context, o ClusterOptions, g *envoyfi
 	if w.Result, err = check(dump, o.Extensions, version); err != nil {
 		return err
 	}
+	w.identifyRoutes(ctx, k)
 	w.checkPod(ctx, k, g, pod, istio.Namespace)
 	w.decide(o, version)
 	return nil
+}
+
+// identifyRoutes names the HTTPRoute or GRPCRoute of each mistake.
+func (r *Result) identifyRoutes(ctx context.Context, k kubectl.Command) {
+	finder := gatewayroute.Finder{Kubectl: k}
+	for _, s := range r.Services {
+		for i := range s.Findings {
+			if f := &s.Findings[i]; f.mistake != nil {
+				finder.Identify(ctx, f.mistake, []string{s.Host})
+				f.SourceKubeObjects = []string{f.mistake.Source}
+			}
+		}
+	}
 }
 
 // dumpTimeout allows for a dump of some hundred megabytes through kubectl.
@@ -224,7 +239,10 @@ func readDump(
 func (w *WaypointReport) decide(o ClusterOptions, version *versionChange) {
 	if s := w.Obstacle(o.Strict); s != nil {
 		w.Verdict = CannotSwitch
-		w.Reason = strings.TrimSuffix(s.Setting+": "+s.ImpactDescription, ": ")
+		w.Reason = s.summary()
+		if s.isInvalid() { // the findings have the details
+			w.Reason = s.mistake.Source + " must be corrected first"
+		}
 		return
 	}
 	// One of those filters may be what authenticates the requests.

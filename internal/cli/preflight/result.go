@@ -1,6 +1,11 @@
 package preflight
 
-import "slices"
+import (
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
+)
 
 // A Result describes how gowaypoint would serve the services of an Envoy
 // waypoint. Scripts rely on its JSON keys.
@@ -52,7 +57,25 @@ type IncompatibleSetting struct {
 	SourceKubeObjects []string `json:"asked,omitempty"`
 	// Action is the remedy, if there is a specific one.
 	Action string `json:"action,omitempty"`
+
+	// mistake, if non-nil, takes the place of the fields above in text, because it
+	// lacks Envoy's names for listeners and filter chains.
+	mistake *problems.Mistake
+	// isRepeated is true if the text omits the finding, because another one has the
+	// same cause.
+	isRepeated bool
 }
+
+// summary returns the finding on one line.
+func (s IncompatibleSetting) summary() string {
+	if s.mistake != nil {
+		return s.mistake.Summary()
+	}
+	return strings.TrimSuffix(s.Setting+": "+s.ImpactDescription, ": ")
+}
+
+// isInvalid reports whether s is a mistake that Envoy does not accept either.
+func (s IncompatibleSetting) isInvalid() bool { return s.mistake != nil && !s.mistake.Unsupported }
 
 func (s IncompatibleSetting) severity() int {
 	switch {

@@ -103,24 +103,38 @@ func (w *WaypointReport) findingsSection() string {
 // only counted.
 const maxHostsShown = 3
 
+// formatFindings lists the findings of one service. A mistake appears once, even if
+// it affects several ports.
 func formatFindings(list []IncompatibleSetting) string {
-	var b strings.Builder
+	var texts []string
 	for _, s := range list {
-		effect, action := "differs", "none, unless you rely on this setting"
-		switch {
-		case s.FailsClosed:
-			effect = "fails closed"
-			action = "remove the setting, or keep this waypoint on Envoy"
-		case s.Blocking:
-			effect = "blocks the switch"
+		if text := formatFinding(s); !s.isRepeated && !slices.Contains(texts, text) {
+			texts = append(texts, text)
 		}
-		fmt.Fprintf(&b, "  %s: %s\n", effect,
-			stripControlChars(strings.TrimSuffix(s.Setting+": "+s.ImpactDescription, ": ")))
-		if len(s.SourceKubeObjects) > 0 {
-			fmt.Fprintf(&b, "    configured by: %s\n", stripControlChars(strings.Join(s.SourceKubeObjects, ", ")))
-		}
-		fmt.Fprintf(&b, "    action: %s\n", stripControlChars(cmp.Or(s.Action, action)))
 	}
+	return strings.Join(texts, "")
+}
+
+func formatFinding(s IncompatibleSetting) string {
+	label, action := "differs", "none, unless you rely on this setting"
+	switch {
+	case s.isInvalid():
+		label = "invalid"
+	case s.FailsClosed:
+		label = "fails closed"
+		action = "remove the setting, or use Envoy for this waypoint"
+	case s.Blocking:
+		label = "blocks the switch"
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "  %s: %s\n", label, stripControlChars(s.summary()))
+	if s.isInvalid() {
+		fmt.Fprintf(&b, "    effect: %s\n", s.mistake.Effect)
+	}
+	if s.mistake == nil && len(s.SourceKubeObjects) > 0 {
+		fmt.Fprintf(&b, "    configured by: %s\n", stripControlChars(strings.Join(s.SourceKubeObjects, ", ")))
+	}
+	fmt.Fprintf(&b, "    action: %s\n", stripControlChars(cmp.Or(s.Action, action)))
 	return b.String()
 }
 

@@ -88,6 +88,9 @@ func ConnectAndWatchGatewayPods(
 	return tracker, nil
 }
 
+// ErrNoPods means that a namespace has no pod of the selected waypoint.
+var ErrNoPods = errors.New("found no pods")
+
 // discoverGateway returns the name and the pods of the given Gateway in
 // namespace. If gateway is empty, it chooses the default among the namespace's
 // waypoints; see [ChooseDefaultWaypointName]. It returns an error if the
@@ -114,8 +117,8 @@ func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway 
 		if len(waypoints) > 0 {
 			hint = "waypoints with pods: " + strings.Join(waypoints, ", ")
 		}
-		return "", nil, fmt.Errorf("found no pods of waypoint %s in namespace %s. The argument is a waypoint's Gateway, not an application; %s",
-			gateway, namespace, hint)
+		return "", nil, fmt.Errorf("%w of waypoint %s in namespace %s. The argument is a waypoint's Gateway, not an application; %s",
+			ErrNoPods, gateway, namespace, hint)
 	}
 	return gateway, byGateway[gateway], nil
 }

@@ -1,61 +1,167 @@
 package rollout
 
 import (
+	"cmp"
+	"errors"
 	"slices"
+	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // This file protects the pods that hold an earlier configuration, because the
-// current one has a mistake. New pods would fail those requests, and restoring
-// the Gateway would not bring the old pods back.
+// current one has a mistake. New pods and other waypoints would fail those
+// requests. Undoing the change would not help: the old pods are gone, and a pod
+// forgets a Service that has left.
 
-// addHeldPods adds to e the configuration that is lost when steps restart a
-// waypoint. If isRollback is true, the steps may replace pods that fail already.
-func (sn *Snapshot) addHeldPods(e *Effects, steps []KubectlStep, isRollback bool) {
+// A holdCheck finds the holds that a plan would end.
+type holdCheck struct {
+	*Effects
+	cluster *Snapshot
+	proxies map[waypointRef][]*proxyStatus // those that are ready
+}
+
+// addEndedHolds adds to e the configuration that is lost when steps restart a
+// waypoint or make the given moves. If isRollback is true, the steps may replace
+// pods that fail already.
+func (sn *Snapshot) addEndedHolds(e *Effects, steps []KubectlStep, moves []relocation, isRollback bool) {
+	c := holdCheck{Effects: e, cluster: sn, proxies: map[waypointRef][]*proxyStatus{}}
 	for i := range steps {
-		step := &steps[i]
-		if !step.restartsWaypoint() {
-			continue
+		if steps[i].restartsWaypoint() {
+			c.checkRestart(&steps[i], isRollback)
 		}
-		w := waypointRef{step.target.namespace(), step.target.Metadata.Name}
-		workload, err := sn.workload(w.name)
-		if err != nil {
-			addOnce(&e.NotChecked, "whether waypoint %s holds an earlier configuration: %s", w, oneLine(err))
-			continue
-		}
-		from, to := step.target.podInputs().image, step.editedTarget().podInputs().image
-		for _, p := range sn.readProxies(workload.pods) {
-			// Undoing a rollout that is stuck keeps the pods from before it.
-			staysInPlace := p.image == to && from != to
-			if p.ready && !staysInPlace {
-				p.addHolds(e, w, isRollback)
-			}
+	}
+	for _, m := range moves {
+		if m.from != (waypointRef{}) {
+			c.checkMove(m)
 		}
 	}
 }
 
-// addHolds adds to e what the replica p of the waypoint w holds.
-func (p *proxyStatus) addHolds(e *Effects, w waypointRef, isRollback bool) {
-	if p.err != nil {
-		addOnce(&e.NotChecked, "whether pod %s holds an earlier configuration: %s", p.pod, oneLine(p.err))
+func (c *holdCheck) checkRestart(step *KubectlStep, isRollback bool) {
+	w := waypointRef{step.target.namespace(), step.target.Metadata.Name}
+	from, to := step.target.podInputs().image, step.editedTarget().podInputs().image
+	isEnded := func(p *proxyStatus, _ *problems.Problem) bool {
+		// Undoing a rollout that is stuck keeps the pods from before it.
+		staysInPlace := p.image == to && from != to
+		return !staysInPlace
 	}
-	if p.topSnapshot == nil {
-		return
+	if c.addHolds(w, isRollback, isEnded) {
+		addOnce(&c.Unsafe, "this change would replace the pods of waypoint %s, and only they have the earlier configuration", w)
 	}
-	failsClosed := slices.ContainsFunc(p.topSnapshot.Problems, func(problem problems.Problem) bool {
-		return problem.Kind == problems.ConfigFailsClosed
-	})
-	for _, problem := range p.topSnapshot.Problems {
-		if problem.Kind != problems.ConfigStale {
-			continue
+}
+
+func (c *holdCheck) checkMove(m relocation) {
+	isEnded := func(_ *proxyStatus, hold *problems.Problem) bool {
+		hosts := heldHosts(hold)
+		return len(hosts) == 0 || slices.ContainsFunc(hosts, func(host string) bool {
+			return c.cluster.hasHost(m.destination, host)
+		})
+	}
+	if c.addHolds(m.from, false, isEnded) {
+		addOnce(&c.Unsafe, "this change would move %s away from waypoint %s, and moving it back would not restore the earlier configuration",
+			m.destination, m.from)
+	}
+}
+
+// addHolds reports the holds of the waypoint w for which isEnded returns true. It
+// reports whether ending them is unsafe.
+func (c *holdCheck) addHolds(w waypointRef, isRollback bool, isEnded func(*proxyStatus, *problems.Problem) bool) bool {
+	var unsafe, lost mistakeList
+	proxies := c.readyProxies(w)
+	for _, p := range proxies {
+		list := &unsafe
+		if p.rejectsAllClients() || (isRollback && p.failsClosed()) {
+			list = &lost
 		}
-		if p.rejectsAllClients() || (isRollback && failsClosed) {
-			addOnce(&e.Lost, "the earlier configuration that waypoint %s holds: %s", w, describeProblem(&problem))
-			continue
+		for _, problem := range p.problems() {
+			if problem.Kind == problems.ConfigStale && isEnded(p, &problem) {
+				list.add(p.pod, &problem)
+			}
 		}
-		addOnce(&e.Unsafe, "waypoint %s holds an earlier configuration, which new pods would lack: %s", w,
-			describeProblem(&problem))
-		addOnce(&e.Fixes, "correct or undo the change that the waypoint has rejected, and run the command again")
 	}
+	for _, m := range lost {
+		addOnce(&c.Lost, "the earlier configuration that waypoint %s holds because of %s", w, m.summary)
+	}
+	for _, m := range unsafe {
+		c.addMistake(m, len(proxies))
+	}
+	return len(unsafe) > 0
+}
+
+// addMistake reports m, unless another waypoint or Service has led to it already.
+func (c *holdCheck) addMistake(m *mistakeReport, replicas int) {
+	if !slices.ContainsFunc(c.Unsafe, func(text string) bool { return strings.HasPrefix(text, m.summary) }) {
+		c.Unsafe = append(c.Unsafe, m.message(replicas))
+	}
+	addOnce(&c.Fixes, "%s", m.action)
+}
+
+// readyProxies returns the ready replicas of w, and reports what it cannot read.
+func (c *holdCheck) readyProxies(w waypointRef) []*proxyStatus {
+	if proxies, known := c.proxies[w]; known {
+		return proxies
+	}
+	proxies, err := c.cluster.readProxiesOf(w)
+	if err != nil {
+		addOnce(&c.NotChecked, "whether waypoint %s holds an earlier configuration: %s", w, oneLine(err))
+	}
+	proxies = slices.DeleteFunc(proxies, func(p *proxyStatus) bool { return !p.ready })
+	for _, p := range proxies {
+		if p.err != nil {
+			addOnce(&c.NotChecked, "whether pod %s holds an earlier configuration: %s", p.pod, oneLine(p.err))
+		}
+	}
+	c.proxies[w] = proxies
+	return proxies
+}
+
+// readProxiesOf queries the replicas of the waypoint w, which may be in any namespace.
+func (sn *Snapshot) readProxiesOf(w waypointRef) ([]*proxyStatus, error) {
+	n := sn.in(w.namespace)
+	if n == nil {
+		return nil, errors.New("its namespace was not read")
+	}
+	workload, err := n.workload(w.name)
+	if err = cmp.Or(n.unread[podKind], err); err != nil {
+		return nil, err
+	}
+	return n.readProxies(workload.pods), nil
+}
+
+// heldServicePattern matches a host in the reason for a hold.
+var heldServicePattern = lazyregexp.New(`\bService ([^\s,]+\.[^\s,]+)`)
+
+// heldHosts returns [problems.Problem.Services] for hold. The proxies of earlier
+// releases lack that field, but name the filter chain, or a plugin's first Services.
+func heldHosts(hold *problems.Problem) (hosts []string) {
+	if len(hold.Mistakes) > 0 {
+		return hold.Services
+	}
+	if strings.Contains(hold.AffectedScope, istioname.InboundVIP+"|") {
+		return []string{istioname.ClusterHost(hold.AffectedScope)}
+	}
+	if strings.Contains(hold.Reason, " more are held") || strings.Contains(hold.Reason, "filter chain ") {
+		return nil
+	}
+	for _, match := range heldServicePattern().FindAllStringSubmatch(hold.Reason, -1) {
+		hosts = append(hosts, match[1])
+	}
+	return hosts
+}
+
+// hasHost reports whether requests to host, an element of
+// [problems.Problem.Services], are addressed to d.
+func (sn *Snapshot) hasHost(d istio.Object, host string) bool {
+	switch d.Kind {
+	case "Service":
+		return strings.HasPrefix(host, d.Name+"."+d.Namespace+".svc.")
+	case "ServiceEntry":
+		entry := sn.findDestination(d)
+		return entry == nil || slices.Contains(listAt(entry.spec, "hosts"), any(host))
+	}
+	return host == problems.PodIPs
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // A CheckResult is the outcome of a [StatusCheck].
@@ -38,6 +39,8 @@ type StatusCheck struct {
 	NotChecked bool `json:"notChecked,omitempty"`
 
 	id failureID
+	// problems is set if the check is about a mistake that replicas report.
+	problems []*problems.Problem
 }
 
 // A StatusReport is the result of [Status]. Scripts rely on its JSON keys.
@@ -100,9 +103,10 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	return sn.status(ctx, waypoint)
 }
 
-// DefaultWaypoint returns the waypoint that [Status] selects if it gets no name.
-func (sn *Snapshot) DefaultWaypoint() (namespace, name string) {
-	w := sn.chooseWaypoint("")
+// SelectWaypoint returns the waypoint that [Status] selects for the argument
+// waypoint, which may be empty.
+func (sn *Snapshot) SelectWaypoint(waypoint string) (namespace, name string) {
+	w := sn.chooseWaypoint(waypoint)
 	return w.namespace, w.name
 }
 

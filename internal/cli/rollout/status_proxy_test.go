@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
-	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
@@ -42,8 +41,6 @@ func TestChecksOfReplica(t *testing.T) {
 		"shadow rule":           {"listeners": `[{"shadowRules":{"ns[shop]-policy[a]-rule[0]":{}}}]`},
 		"CUSTOM rule":           {"listeners": `[{"shadow_rules":{"istio-ext-authz-ns[shop]-policy[a]-rule[0]":{}}}]`},
 		"bad provider":          {"listeners": `[{"rules":{"ns[shop]-policy[a]-rule[0]-deny-due-to-bad-CUSTOM-action":{}}}]`},
-		"only one version of a plugin fits": {"top": `{"control":{"connected":true},"problems":[{"kind":"config_behind",` +
-			`"reason":"not enough memory; ` + configwarning.RestartFreesMemory + `"}]}`},
 		"the earliest of several certificates": {"certs": `{"certificates":[{},{"cert_chain":[{"expiration_time":"2999-01-01T00:00:00Z"}]},` +
 			`{"cert_chain":[{"expiration_time":"2001-01-01T00:00:00Z"}]},{"cert_chain":[{"expiration_time":"2998-01-01T00:00:00Z"}]}]}`},
 		starting + "no admin port": {"server_info": ""},

@@ -1,0 +1,33 @@
+package gatewayroute
+
+import (
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
+)
+
+func TestIdentify(t *testing.T) {
+	route := func(kind, name, rules string) string {
+		return `{"kind":"` + kind + `","metadata":{"name":"` + name + `","namespace":"team"},` +
+			`"spec":{"parentRefs":[{"kind":"Service","name":"cart","namespace":"shop"}],"rules":[` + rules + `]}}`
+	}
+	finder := Finder{Kubectl: kubectltest.Fake(t, map[string]string{
+		"httproutes.gateway.networking.k8s.io -n team": `{"items":[` + route("HTTPRoute", "a", `{"name":"reads"},{}`) + `]}`,
+		"grpcroutes.gateway.networking.k8s.io -n team": `{"items":[` + route("GRPCRoute", "b", `{},{"name":"reads"}`) + `]}`,
+	})}
+	const unchanged = "a route"
+	for rule, want := range map[problems.RouteRule]string{
+		{Namespace: "team", Name: "team.a.1"}: "HTTPRoute team/a",
+		{Namespace: "team", Name: "team.b.0"}: "GRPCRoute team/b",
+		{Namespace: "team", Name: "reads"}:    "HTTPRoute team/a or GRPCRoute team/b",
+		{Namespace: "team", Name: "team.a.0"}: unchanged,
+		{Namespace: "hidden", Name: "reads"}:  unchanged,
+	} {
+		m := problems.Mistake{Source: unchanged, Rule: rule}
+		finder.Identify(t.Context(), &m, []string{"cart.shop.svc.cluster.local"})
+		if m.Source != want {
+			t.Errorf("source of %+v = %q, want %q", rule, m.Source, want)
+		}
+	}
+}
