@@ -74,7 +74,8 @@ func (co *compilation) findInvalidRoutes(raw []byte) (mistakes []problems.Mistak
 	for _, host := range decodeHCM(fc).GetRouteConfig().GetVirtualHosts() {
 		for _, r := range host.GetRoutes() {
 			if err := co.checkRoute(r); err != nil {
-				mistakes = append(mistakes, routeMistake(&route.Route{Name: r.GetName(), Metadata: r.GetMetadata()}, err))
+				invalid := &route.Route{Name: r.GetName(), Metadata: r.GetMetadata()}
+				mistakes = append(mistakes, routeMistake(invalid, err))
 			}
 		}
 	}
