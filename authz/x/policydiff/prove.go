@@ -57,15 +57,8 @@ func (pr *prover) prove() error {
 			return err
 		}
 		for _, one := range slices.Concat(pr.casePairs(class), bypasses) {
-			for side, own := range one.cases.all() {
-				var found []solver.Difference
-				for _, d := range pr.solver.Differences(own.Gate, one.cases.at(side.other()).Gate) {
-					if pr.isPossible(d.Goals[0], d.Goals[1]) && pr.addExample(side, d.Goals, one.when) {
-						found = append(found, d)
-					}
-				}
-				one.allowsMore.set(side, found)
-			}
+			one.allowsMore.Before = pr.findDifferences(one, sideBefore)
+			one.allowsMore.After = pr.findDifferences(one, sideAfter)
 			if one.allowsMore.Before != nil || one.allowsMore.After != nil {
 				pr.differing = append(pr.differing, one)
 			}
@@ -73,6 +66,33 @@ func (pr *prover) prove() error {
 	}
 	return nil
 }
+
+// findDifferences returns the differences in which the side permissive of one allows
+// more, and adds an example of each.
+func (pr *prover) findDifferences(one *casePair, permissive side) (found []solver.Difference) {
+	own, other := one.cases.at(permissive), one.cases.at(permissive.other())
+	noEarlierRule := solver.True
+	for _, d := range pr.solver.Differences(own.Gate, other.Gate) {
+		if !pr.isPossible(d.Goals[0], d.Goals[1]) {
+			continue
+		}
+		if len(found) > 0 && !isSameKind(d, found[len(found)-1]) {
+			noEarlierRule = solver.True
+		}
+		// The first rule that matches decides. If the example of a rule for all methods
+		// matched an earlier one for GET, the report would show only the one for GET.
+		hasExample := noEarlierRule != solver.True && pr.addExample(permissive, d.Goals, one.when, noEarlierRule)
+		if hasExample || pr.addExample(permissive, d.Goals, one.when) {
+			found = append(found, d)
+			noEarlierRule = pr.solver.And(-d.Goals[0], noEarlierRule)
+		}
+	}
+	return found
+}
+
+// isSameKind reports whether the rules of a and b have the same role, such as that of an
+// ALLOW rule at the first proxy. Such differences share their other goals.
+func isSameKind(a, b solver.Difference) bool { return slices.Equal(a.Goals[1:], b.Goals[1:]) }
 
 // addExample reports whether the solver finds a request. The evaluator must confirm
 // that its decision changes, and that the side permissive allows more.

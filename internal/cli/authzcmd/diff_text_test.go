@@ -78,6 +78,14 @@ func TestDiffSaysWhatRuleDoesNotLimit(t *testing.T) {
 			[]string{"part of " + everything},
 		},
 		{"narrow entry in a broad rule", frontTo("methods: [GET]"), frontTo("methods: [GET]", "methods: [PUT], paths: [/a]"), "", nil},
+		{
+			"full access after a rule for GET", nothing, allow("{to: [{operation: {methods: [GET]}}]}, {" + front + "}"), "",
+			[]string{"this rule matches any path, any client", everything},
+		},
+		{
+			"empty rule after a rule for GET", nothing, allow("{to: [{operation: {methods: [GET]}}]}, {}"), "",
+			[]string{"this rule matches any path, any client", everything + ", any client"},
+		},
 		{"deleted DENY policy", allow("{"+front+"}") + denyAdmin, allow("{" + front + "}"), "", []string{everything}},
 		{"narrowed rule", allow("{" + front + "}"), frontTo("methods: [GET]"), "", nil},
 		{"new DENY rule", allow("{}"), allow("{}") + denyAdmin, "", nil},
@@ -115,6 +123,24 @@ func TestDiffSaysWhatRuleDoesNotLimit(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestDiffListsValuesBelowTheirOwnRule(t *testing.T) {
+	const read = "{to: [{operation: {methods: [GET]}}]}"
+	const write = "{from: [{source: {namespaces: [admin, batch]}}]}"
+	t.Chdir(t.TempDir())
+	testutil.WriteFile(t, "a.yaml", shopYAML()+policyYAML("cart", cartTargetRef))
+	testutil.WriteFile(t, "b.yaml", shopYAML()+policyYAML("cart", cartTargetRef+", rules: ["+read+", "+write+"]"))
+	for command, want := range map[string][]string{
+		"diff a.yaml b.yaml": {"rules[0]", "added methods: GET", "rules[1]", "added namespaces: admin, batch"},
+		"diff b.yaml a.yaml": {"rules[0]", "removed methods: GET", "rules[1]", "removed namespaces: admin, batch"},
+	} {
+		out, _ := runForStdout(t, strings.Fields(command+" --for shop/cart")...)
+		got := regexp.MustCompile(`rules\[\d\]|(added|removed) \w+: .*`).FindAllString(out, -1)
+		if !slices.Equal(got, want) {
+			t.Errorf("%s lists %q, want %q:\n%s", command, got, want, out)
+		}
 	}
 }
 
