@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"crypto/sha256"
+	"encoding/xml"
 	"fmt"
 	"regexp"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // firstEdition removes the objects of later cases from the manifests in text.
@@ -61,6 +63,13 @@ func TestEarlierEditionOfMatrixPasses(t *testing.T) {
 		}
 		if got := strings.Contains(text, advice); got != test.wantAdvice {
 			t.Errorf("%s: the report advises applying the matrix again: %t, want %t:\n%s", name, got, test.wantAdvice, text)
+		}
+		var junit strings.Builder
+		testutil.NoError(t, report.WriteJUnit(&junit))
+		var suite junitSuite
+		testutil.NoError(t, xml.Unmarshal([]byte(junit.String()), &suite))
+		if got := strings.Contains(suite.Output, advice); got != test.wantAdvice {
+			t.Errorf("%s: the JUnit report advises applying the matrix again: %t, want %t", name, got, test.wantAdvice)
 		}
 	}
 }

@@ -53,6 +53,8 @@ func (p *TestRequestPlan) matrixCaseFor(service string) *matrixCase {
 	return nil
 }
 
+const olderMatrixAdvice = `the installed matrix lacks newer cases; to add them, apply the output of "waypoint conformance matrix" again`
+
 // addMissingFeatures lists the cases that the installed matrix lacks. services are
 // the names of the installed Services.
 func (p *TestRequestPlan) addMissingFeatures(services []string) {
@@ -71,7 +73,7 @@ func (p *TestRequestPlan) addMissingFeatures(services []string) {
 		omitted := OmittedRequests{Service: name, isNewCase: c.Edition > edition}
 		switch {
 		case omitted.isNewCase:
-			omitted.Reason = `the installed matrix is older than these cases; to add them, apply the output of "waypoint conformance matrix" again`
+			omitted.Reason = olderMatrixAdvice
 		case c.Since != "":
 			omitted.Reason = "this part of the matrix is not installed; it requires Istio " + c.Since
 		default:
