@@ -126,7 +126,8 @@ esac`, objects, test.cronJobs)
 		o := RuleOptions{Options: Options{Gateway: "shop/waypoint"}, Unreadable: unreadable}
 		rules := testutil.Must(CheckRules(t.Context(), set, o, []DumpSource{replicaWith(listenersOf(objects, ""), "envoy")}))
 		report := NewReport(Findings{Plan: &TestRequestPlan{}, Rules: rules, Policies: CheckPolicies(set, o, rules)})
-		if code, text := report.ExitCode(true), textOf(t, report); code != test.wantCode || !strings.Contains(text, test.want) {
+		code, text := report.ExitCode(true), textOf(t, report)
+		if code != test.wantCode || !strings.Contains(text, test.want) {
 			t.Errorf("%s: the exit code with --strict is %d, want %d and %q:\n%s", name, code, test.wantCode, test.want, text)
 		}
 	}
