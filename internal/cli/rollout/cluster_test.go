@@ -306,7 +306,7 @@ func TestRunVerifiesMove(t *testing.T) {
 			if c.interrupted {
 				cancel()
 			}
-			steps := []KubectlStep{newSetLabelsStep(&sn.Services[0], jsonObject{useWaypointLabel: "waypoint"})}
+			steps := []KubectlStep{labelStep(&sn.Services[0], jsonObject{useWaypointLabel: "waypoint"})}
 			verdict, err := sn.Run(ctx, k, "waypoint", steps, c.watch, io.Discard, io.Discard)
 			if got := fmt.Sprint(verdict, err); !strings.Contains(got, c.want) {
 				t.Errorf("got %q, want %q", got, c.want)

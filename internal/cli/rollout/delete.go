@@ -24,18 +24,18 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 	}
 	deleted := waypointRef{sn.namespaceName(), waypoint}
 	var checks, waits []KubectlStep
-	var h waypointCutoverPlan
+	var h handover
 	services := slices.Clone(sn.Services)
 	for i := range services {
 		s := &sn.Services[i]
 		// If the remaining waypoint does not exist, Effects reports the consequences.
-		rest := sn.fallbackWaypoint(s, deleted)
-		if isCanaryRollback(s, deleted, 0) && rest.namespace == sn.namespaceName() &&
-			sn.findGateway(rest.name) != nil &&
-			!slices.ContainsFunc(checks, func(c KubectlStep) bool { return c.awaitedReadiness.waypoint == rest }) {
-			checks = append(checks, sn.awaitFallbackWaypointStep(rest))
+		fallback := sn.fallbackWaypoint(s, deleted)
+		if isCanaryRollback(s, deleted, 0) && fallback.namespace == sn.namespaceName() &&
+			sn.findGateway(fallback.name) != nil &&
+			!slices.ContainsFunc(checks, func(c KubectlStep) bool { return c.awaitedReadiness.waypoint == fallback }) {
+			checks = append(checks, sn.waitFallbackStep(fallback))
 		}
-		services[i] = *h.addStepsForService(sn, s, deleted, 0)
+		services[i] = *h.addService(sn, s, deleted, 0)
 	}
 	for _, n := range sn.withUsers() {
 		if n != sn {
@@ -49,7 +49,7 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 		waits = append(waits, awaited...)
 		notes = append(notes, more...)
 	}
-	steps = slices.Concat(checks, h.listStepsInOrder(), steps, waits)
+	steps = slices.Concat(checks, h.steps(), steps, waits)
 	g := sn.findGateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
@@ -62,7 +62,7 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 	default:
 		steps = append(steps, KubectlStep{
 			Args:   g.command("delete"),
-			patch:  &kubeObjectMergePatch{kind: "Gateway", namespace: sn.namespaceName(), name: waypoint},
+			patch:  &objectPatch{kind: "Gateway", namespace: sn.namespaceName(), name: waypoint},
 			target: g,
 		}, waitGatewayStep(deleted, "delete", deletionTimeout)) // kubectl also exits with 0 if it has canceled the deletion
 	}
@@ -89,10 +89,10 @@ func (sn *Snapshot) detachNamespace(
 	// Change the namespace's label last, because every object without a label
 	// inherits it.
 	for _, o := range slices.Concat(services, sn.entries, []kubeObject{sn.Namespace}) {
-		relabeled, rest := sn.detachFromWaypointSteps(&o, deleted)
+		relabeled, fallback := sn.detachFromWaypointSteps(&o, deleted)
 		steps = append(steps, relabeled...)
-		if rest != (waypointRef{}) && len(relabeled) > 0 {
-			steps = slices.Insert(steps, 0, waitProgrammedStep(rest))
+		if fallback != (waypointRef{}) && len(relabeled) > 0 {
+			steps = slices.Insert(steps, 0, waitProgrammedStep(fallback))
 		}
 		uses := sn.effectiveWaypoint(&o) == deleted
 		if (o.Kind != "Service" && o.Kind != "ServiceEntry") || (len(relabeled) == 0 && !uses) {
@@ -115,7 +115,7 @@ func (sn *Snapshot) detachNamespace(
 // is returned as the second result.
 func (sn *Snapshot) detachFromWaypointSteps(
 	o *kubeObject, deleted waypointRef,
-) (steps []KubectlStep, rest waypointRef) {
+) (steps []KubectlStep, fallback waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {
 		labels[useWaypointLabel] = sn.labelBeforeRollout(o)
@@ -125,7 +125,7 @@ func (sn *Snapshot) detachFromWaypointSteps(
 		if _, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 			annotations[previousWaypointAnnotation] = nil
 			if old, ok := labels[useWaypointLabel].(string); ok && old != "none" {
-				rest = waypointRef{o.namespace(), old}
+				fallback = waypointRef{o.namespace(), old}
 			}
 		}
 	}
@@ -142,10 +142,10 @@ func (sn *Snapshot) detachFromWaypointSteps(
 		if o.Metadata.Annotations[movedAnnotation] == movedByCommand {
 			annotations[movedAnnotation] = nil
 		}
-		steps = append(steps, newSetLabelsStep(o, labels))
+		steps = append(steps, labelStep(o, labels))
 	}
 	if len(annotations) > 0 {
-		steps = append(steps, newSetAnnotationsStep(o, annotations))
+		steps = append(steps, annotateStep(o, annotations))
 	}
-	return steps, rest
+	return steps, fallback
 }

@@ -27,7 +27,7 @@ type holdCheck struct {
 // addEndedHolds adds to e the configuration that is lost when steps restart a
 // waypoint or make the given moves. If isRollback is true, the steps may replace
 // pods that fail already.
-func (sn *Snapshot) addEndedHolds(e *Effects, steps []KubectlStep, moves []relocation, isRollback bool) {
+func (sn *Snapshot) addEndedHolds(e *Effects, steps []KubectlStep, moves []move, isRollback bool) {
 	c := holdCheck{Effects: e, cluster: sn, proxies: map[waypointRef][]*proxyStatus{}}
 	for i := range steps {
 		if steps[i].restartsWaypoint() {
@@ -54,7 +54,7 @@ func (c *holdCheck) checkRestart(step *KubectlStep, isRollback bool) {
 	}
 }
 
-func (c *holdCheck) checkMove(m relocation) {
+func (c *holdCheck) checkMove(m move) {
 	isEnded := func(_ *proxyStatus, hold *problems.Problem) bool {
 		hosts := heldHosts(hold)
 		return len(hosts) == 0 || slices.ContainsFunc(hosts, func(host string) bool {

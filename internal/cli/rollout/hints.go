@@ -225,7 +225,7 @@ func (r *StatusReport) jobHint(sn *Snapshot, p *kubeObject, w waypointRef) strin
 	}
 	var steps []KubectlStep
 	for _, pod := range sn.objectsOf(p.destination()) {
-		steps = append(steps, newSetLabelsStep(pod, jsonObject{useWaypointLabel: w.name}))
+		steps = append(steps, labelStep(pod, jsonObject{useWaypointLabel: w.name}))
 	}
 	if unsafe := sn.Effects(sn.kubectl, w.name, steps).Unsafe; len(unsafe) > 0 {
 		hint := "Moving the Job is not safe: " + abbreviateChanges(unsafe) + "."

@@ -175,7 +175,7 @@ func TestShellCommand(t *testing.T) {
 		step KubectlStep
 		want string
 	}{
-		{newSleepStep(2 * time.Second), "sleep 2"},
+		{sleepStep(2 * time.Second), "sleep 2"},
 		{KubectlStep{Args: []string{"apply"}, StdinManifest: "a: b\n"}, "k apply <<'EOF'\na: b\nEOF"},
 		{sn.waitImageStep(w, nil), rolledOut},
 		{sn.waitImageStep(w, new("")), "k wait -n shop --for=create deployment/w --timeout=1m0s\n" + rolledOut},
@@ -221,7 +221,7 @@ func TestRunWaitsForPods(t *testing.T) {
 		{sn.waitImageStep(w, nil), "is ready (ready pods: 1)\nmoved"},
 		{sn.waitImageStep(w, new("a/new")), "No label was changed"},
 		{sn.waitImageStep(waypointRef{"infra", "shared"}, nil), "No label was changed"},
-		{sn.awaitFallbackWaypointStep(waypointRef{"infra", "shared"}), "warning: cannot check the pods of waypoint infra/shared"},
+		{sn.waitFallbackStep(waypointRef{"infra", "shared"}), "warning: cannot check the pods of waypoint infra/shared"},
 	} {
 		var out bytes.Buffer
 		err := RunKubectlSteps(t.Context(), k, []KubectlStep{c.step, next}, &out, &out)
@@ -238,7 +238,7 @@ func TestPauseEndsAtInterrupt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		start, pause := time.Now(), newSleepStep(2*time.Second)
+		start, pause := time.Now(), sleepStep(2*time.Second)
 		err := RunKubectlSteps(ctx, nil, []KubectlStep{pause, pause, pause}, io.Discard, io.Discard)
 		if took := time.Since(start); err == nil || took != 3*time.Second {
 			t.Errorf("got error %v after %v, want an error after 3s", err, took)

@@ -17,15 +17,15 @@ import (
 // This file compares what two waypoints have besides their policies: routes,
 // settings, and access to the servers that they call.
 
-// A relocation is a destination whose waypoint changes. Either may be the zero
-// value.
-type relocation struct {
+// A move is the change of a destination's waypoint. Either waypoint may be the
+// zero value.
+type move struct {
 	destination istio.Object
 	from, to    waypointRef
 }
 
 // addLosses reports what the destination of m lacks in the state after.
-func (c *comparison) addLosses(m relocation, after objectSet, model *manifest.Set) {
+func (c *comparison) addLosses(m move, after objectSet, model *manifest.Set) {
 	old, _ := c.cluster.gateway(m.from)
 	next := after.object(objectKey("Gateway", m.to.namespace, m.to.name))
 	switch {
@@ -48,7 +48,7 @@ func (c *comparison) addLosses(m relocation, after objectSet, model *manifest.Se
 }
 
 // addLoss records that the destination of m loses what.
-func (c *comparison) addLoss(affectsResponses bool, what string, m relocation, fix string) {
+func (c *comparison) addLoss(affectsResponses bool, what string, m move, fix string) {
 	if !affectsResponses {
 		addOnce(&c.Lost, "%s will no longer apply to %s", what, m.destination)
 		return
@@ -89,7 +89,7 @@ func (o *kubeObject) providerNames() (names []string) {
 	return names
 }
 
-func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
+func (c *comparison) compareSettings(m move, old, next *kubeObject) {
 	had := c.cluster.in(m.from.namespace).proxySettings(old)
 	n := c.cluster.in(m.to.namespace)
 	has := n.proxySettings(next)
@@ -139,7 +139,7 @@ func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
 
 // compareAttachments reports the resources that select the pods of the Gateway
 // old, or name it as a parent, and that do not apply to next.
-func (c *comparison) compareAttachments(m relocation, old, next *kubeObject) {
+func (c *comparison) compareAttachments(m move, old, next *kubeObject) {
 	n, sameNamespace := c.cluster.in(m.from.namespace), m.from.namespace == m.to.namespace
 	for _, o := range slices.Concat(n.routing, n.trafficRules) {
 		selector := o.podSelector()
@@ -164,7 +164,7 @@ func (c *comparison) compareAttachments(m relocation, old, next *kubeObject) {
 
 // extensionsFor returns the policies and extensions that apply to the destination
 // of m at its old waypoint.
-func (sn *Snapshot) extensionsFor(m relocation) []kubeObject {
+func (sn *Snapshot) extensionsFor(m move) []kubeObject {
 	return slices.DeleteFunc(sn.allPolicies(), func(o kubeObject) bool {
 		onDestination := o.namespace() == m.destination.Namespace && o.targets(m.destination.Kind, m.destination.Name)
 		return !onDestination && !sn.attachesToGateway(&o, m.from)
@@ -177,7 +177,7 @@ var serviceHost = lazyregexp.New(`([a-z][-a-z0-9]*)\.([a-z0-9][-a-z0-9]*)\.svc\b
 
 // calledServers returns the Services that the old waypoint of m calls itself, such
 // as authorization and rate limit servers, and a resource that makes it call each.
-func (sn *Snapshot) calledServers(m relocation) map[istio.Object]kubeObject {
+func (sn *Snapshot) calledServers(m move) map[istio.Object]kubeObject {
 	providers, _ := sn.meshConfig(nil)["extensionProviders"].([]any)
 	servers := map[istio.Object]kubeObject{}
 	for _, o := range sn.extensionsFor(m) {
@@ -204,7 +204,7 @@ func (sn *Snapshot) calledServers(m relocation) map[istio.Object]kubeObject {
 
 // compareServerAccess reports the servers whose pods admit the identity from, but
 // not the identity to.
-func (c *comparison) compareServerAccess(m relocation, from, to string) {
+func (c *comparison) compareServerAccess(m move, from, to string) {
 	servers := c.cluster.calledServers(m)
 	for _, server := range slices.SortedFunc(maps.Keys(servers), func(a, b istio.Object) int {
 		return strings.Compare(a.String(), b.String())

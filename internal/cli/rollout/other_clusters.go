@@ -141,7 +141,7 @@ func (sn *Snapshot) PlanForOtherClusters(waypoint string, steps []KubectlStep) (
 		own.Metadata.Namespace = sn.namespaceName()
 	}
 	first := slices.IndexFunc(steps, func(s KubectlStep) bool { return s.patch != nil && s.patch.kind == "Service" })
-	return c, slices.Insert(slices.Clone(steps), max(first, 0), newSetLabelsStep(own, inherited))
+	return c, slices.Insert(slices.Clone(steps), max(first, 0), labelStep(own, inherited))
 }
 
 // AddTo adds to e what the change means for other clusters. Unless prepared is

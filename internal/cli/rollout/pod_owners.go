@@ -64,7 +64,7 @@ func (sn *Snapshot) podLabelSteps(
 		}
 		step := &steps[stepOf[key]]
 		step.podPatches = append(step.podPatches,
-			kubeObjectMergePatch{"Pod", p.Metadata.Namespace, p.Metadata.Name, jsonObject{"metadata": meta}})
+			objectPatch{"Pod", p.Metadata.Namespace, p.Metadata.Name, jsonObject{"metadata": meta}})
 	}
 	return steps, notes, nil
 }

@@ -24,8 +24,8 @@ type PolicyVerdict struct {
 // effect of a pitfall.
 func JudgePolicy(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (PolicyVerdict, error) {
 	enforcers := len(e.By)
-	for _, trap := range e.Traps {
-		if trap.ID == findingid.WaypointUnused {
+	for _, pitfall := range e.Traps {
+		if pitfall.ID == findingid.WaypointUnused {
 			enforcers--
 		}
 	}
@@ -35,18 +35,18 @@ func JudgePolicy(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (Polic
 		return v, err
 	}
 	isAdmissionChecked := false
-	for _, trap := range e.Traps {
-		result := pitfallResult(trap.ID, enforcers > 0, false)
-		if trap.ID == findingid.WaypointDenied && !isAdmissionChecked {
+	for _, pitfall := range e.Traps {
+		result := pitfallResult(pitfall.ID, enforcers > 0, false)
+		if pitfall.ID == findingid.WaypointDenied && !isAdmissionChecked {
 			isAdmissionChecked = true
 			result = judgeAdmission(set, p, e)
 		}
-		trap.Fix = pitfallHint(&trap)
+		pitfall.Fix = pitfallHint(&pitfall)
 		switch result {
 		case Failed:
-			v.Failures = append(v.Failures, trap)
+			v.Failures = append(v.Failures, pitfall)
 		case Warning:
-			v.Warnings = append(v.Warnings, trap)
+			v.Warnings = append(v.Warnings, pitfall)
 		case Passed:
 		}
 	}

@@ -104,7 +104,7 @@ func (c *comparison) addFixForFailure(check *StatusCheck, after objectSet) {
 // include the namespace's default, which reports the policies for a deleted one.
 func (c *comparison) affectedWaypoints() (all []waypointRef) {
 	candidates := []waypointRef{c.waypoint, c.cluster.chooseWaypoint("")}
-	for _, m := range c.relocations {
+	for _, m := range c.moves {
 		candidates = append(candidates, m.from, m.to)
 	}
 	for _, w := range candidates {

@@ -290,7 +290,7 @@ func (s *scenario) plan(args []string) (commands, outcome string) {
 		commands += steps[i].ShellCommand(sn.kubectl) + "\n"
 		s.objects.apply(&steps[i])
 	}
-	m := sn.findMove(waypointRef{"shop", o.WaypointName}, steps)
+	m := sn.findMovedTraffic(waypointRef{"shop", o.WaypointName}, steps)
 	for i := range m.undo {
 		commands += "undo: " + m.undo[i].ShellCommand(sn.kubectl) + "\n"
 	}

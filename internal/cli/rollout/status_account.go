@@ -100,7 +100,7 @@ func (sn *Snapshot) mustUseWaypoint(o *kubeObject, w waypointRef, m *membership)
 		return false
 	}
 	if o.Kind == "Service" {
-		return m.percent == 100 || !sn.isCompanion(o)
+		return m.percent == 100 || !sn.hasOrdinaryCounterpart(o)
 	}
 	// "waypoint canary" moves the pods only at 100%.
 	isRolledBack := m.percent == 0 && slices.ContainsFunc(m.services, (*kubeObject).isRolledBack)

@@ -239,9 +239,9 @@ func TestRevertStaysOnceItsPodsAreReady(t *testing.T) {
 }
 
 func TestUnreadBaselineLeavesSwitchUnverified(t *testing.T) {
-	for baselineErr, want := range map[error]string{nil: "verified", errNoPermission: "not verified"} {
+	for beforeErr, want := range map[error]string{nil: "verified", errNoPermission: "not verified"} {
 		r := newSwitchRun(t)
-		r.baselineErr = baselineErr
+		r.beforeErr = beforeErr
 		r.workload = func(context.Context) (*waypointWorkload, error) {
 			return newTestWorkload(t, "a/ours", "a/ours", readyStatus), nil
 		}
@@ -251,7 +251,7 @@ func TestUnreadBaselineLeavesSwitchUnverified(t *testing.T) {
 		_, doubts, err := r.watchTraffic(t.Context())
 		testutil.NoError(t, err)
 		if got := (&Verification{Doubts: doubts}).Verdict(); got != want {
-			t.Errorf("with the error %v, the switch is %s, want %s", baselineErr, got, want)
+			t.Errorf("with the error %v, the switch is %s, want %s", beforeErr, got, want)
 		}
 	}
 }

@@ -201,9 +201,9 @@ func TestJudgeMove(t *testing.T) {
 			want:  "restore",
 		},
 	} {
-		m := move{
+		m := movedTraffic{
 			services: append(tc.alsoMoved, "cart.shop.svc"),
-			baseline: newSample(tc.before),
+			before:   newSample(tc.before),
 			start:    time.Now().Add(-10 * time.Second),
 		}
 		got, caused := m.judge(newSample(tc.after), waypointRef{"shop", "new"}, time.Second)
@@ -221,7 +221,7 @@ func TestRestoreSurvivesInterrupt(t *testing.T) {
 	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "all", TrafficPercent: 100})
 	testutil.NoError(t, err)
 	w := waypointRef{"shop", "cart-waypoint"}
-	m := sn.findMove(w, steps)
+	m := sn.findMovedTraffic(w, steps)
 	if got := stateAfterSteps(t, sn, append(steps, m.undo...)).formatWaypointsOfTestService(); got != "waypoint" {
 		t.Errorf("the move and its undo lead to %q, want waypoint", got)
 	}
@@ -247,7 +247,7 @@ func TestFindMove(t *testing.T) {
 		steps, _, err := PlanCanaryTrafficShift(sn,
 			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: percent})
 		testutil.NoError(t, err)
-		m := sn.findMove(waypointRef{"shop", "second"}, steps)
+		m := sn.findMovedTraffic(waypointRef{"shop", "second"}, steps)
 		got := fmt.Sprint(m.services, " [")
 		for _, w := range m.from {
 			got += w.String()
@@ -262,9 +262,9 @@ func TestBaselineOfFailingWaypoint(t *testing.T) {
 	t.Parallel()
 	for cause, want := range map[string]int{"endpoint_error": 0, "endpoint_denied": 1} {
 		k, _ := (&fakeCluster{top: traffic("#0", "#0", cause)}).kubectl(t)
-		m := move{from: []waypointRef{{"shop", "waypoint"}}}
-		m.takeBaseline(t.Context(), k, 1, io.Discard)
-		if got := len(m.baseline.faults()); got != want {
+		m := movedTraffic{from: []waypointRef{{"shop", "waypoint"}}}
+		m.sampleBefore(t.Context(), k, 1, io.Discard)
+		if got := len(m.before.faults()); got != want {
 			t.Errorf("with %s: the baseline has %d faults, want %d", cause, got, want)
 		}
 	}

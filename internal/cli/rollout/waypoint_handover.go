@@ -11,7 +11,7 @@ import (
 // hundred milliseconds.
 const propagationDelay = 2 * time.Second
 
-// A waypointCutoverPlan plans how to move Services from one waypoint to another
+// A handover plans how to move Services from one waypoint to another
 // without losing connections.
 //
 // Simply changing a Service's label would make istiod update ztunnel and both
@@ -22,26 +22,26 @@ const propagationDelay = 2 * time.Second
 // Service's traffic between two waypoints by weight. A waypoint with weight 0
 // is configured for the Service but receives no traffic. Istio versions before
 // 1.31 lack the feature, so the steps have no effect there.
-type waypointCutoverPlan struct {
+type handover struct {
 	setupSteps []KubectlStep // configure the waypoint that gains traffic
 	// Move the traffic while both waypoints are configured.
-	shiftCommands []KubectlStep
+	shiftSteps []KubectlStep
 }
 
-// addStepsForService adds to p the steps that safely shift percent of the
+// addService adds to p the steps that safely shift percent of the
 // connections to the Service s to newWaypoint. It returns the Service with the
 // labels that it will have after those steps. The caller must still add the
 // steps that set the final labels.
-func (p *waypointCutoverPlan) addStepsForService(
+func (p *handover) addService(
 	sn *Snapshot, s *kubeObject, newWaypoint waypointRef, percent int,
 ) *kubeObject {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
-	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
-	rest := sn.fallbackWaypoint(s, newWaypoint)
+	canary, hasCanary := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
+	fallback := sn.fallbackWaypoint(s, newWaypoint)
 	_, inheritsCanary := sn.Namespace.Metadata.Labels[canaryLabel]
-	resumed := own == newWaypoint && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
-	if rest.namespace != sn.namespaceName() || sn.findGateway(rest.name) == nil || inheritsCanary ||
-		(shared && canary != newWaypoint && !resumed) {
+	resumed := own == newWaypoint && canary == fallback && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
+	if fallback.namespace != sn.namespaceName() || sn.findGateway(fallback.name) == nil || inheritsCanary ||
+		(hasCanary && canary != newWaypoint && !resumed) {
 		// There is no second waypoint, or the canary label is in use.
 		return s
 	}
@@ -55,38 +55,38 @@ func (p *waypointCutoverPlan) addStepsForService(
 		if _, set := s.Metadata.Labels[canaryNamespaceLabel]; set {
 			labels[canaryNamespaceLabel] = nil
 		}
-		record(&p.setupSteps, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: "0"}))
-		record(&p.setupSteps, newSetLabelsStep(s, labels))
+		record(&p.setupSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
+		record(&p.setupSteps, labelStep(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
 	case own == newWaypoint && percent < 100:
-		prepare(rest)
+		prepare(fallback)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
-		record(&p.shiftCommands, patchStep(s, jsonObject{"metadata": jsonObject{
+		record(&p.shiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
 			"labels":      jsonObject{useWaypointLabel: sn.labelBeforeRollout(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
-	case own != newWaypoint && (shared || percent != 0):
-		if !shared {
+	case own != newWaypoint && (hasCanary || percent != 0):
+		if !hasCanary {
 			prepare(newWaypoint)
 		}
 		if !isSplit(percent) {
-			record(&p.shiftCommands, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: weight}))
+			record(&p.shiftSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
 	return newKubeObject(state)
 }
 
-// listStepsInOrder returns all planned steps for moving Services between
+// steps returns all planned steps for moving Services between
 // waypoints, in two phases. The first phase makes istiod configure the
 // receiving waypoint, and the second shifts the traffic to it. Each phase ends
 // with a pause for the configuration to propagate.
-func (p *waypointCutoverPlan) listStepsInOrder() (steps []KubectlStep) {
-	for _, phase := range [][]KubectlStep{p.setupSteps, p.shiftCommands} {
+func (p *handover) steps() (steps []KubectlStep) {
+	for _, phase := range [][]KubectlStep{p.setupSteps, p.shiftSteps} {
 		if len(phase) > 0 {
-			steps = slices.Concat(steps, phase, []KubectlStep{newSleepStep(propagationDelay)})
+			steps = slices.Concat(steps, phase, []KubectlStep{sleepStep(propagationDelay)})
 		}
 	}
 	return steps

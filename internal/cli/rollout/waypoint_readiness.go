@@ -128,10 +128,10 @@ func (w *waypointWorkload) readyPodCount() (n int) {
 	return n
 }
 
-// A waypointReadinessCheck is the condition that a waypoint must meet before it
+// A readinessCheck is the condition that a waypoint must meet before it
 // receives traffic. A Programmed Gateway is not enough, because istiod sets
 // that status even if no pod can start.
-type waypointReadinessCheck struct {
+type readinessCheck struct {
 	waypoint waypointRef
 	// requiredImage is the image that all pods must run; nil accepts any.
 	requiredImage *string
@@ -152,24 +152,24 @@ func (sn *Snapshot) waitImageStep(r waypointRef, image *string) KubectlStep {
 		Args: []string{
 			"rollout", "status", "-n", r.namespace, "deployment/" + r.name, "--timeout=" + timeout.String(),
 		},
-		awaitedReadiness: &waypointReadinessCheck{waypoint: r, requiredImage: image, timeout: timeout},
+		awaitedReadiness: &readinessCheck{waypoint: r, requiredImage: image, timeout: timeout},
 	}
 }
 
-// awaitFallbackWaypointStep returns a rollout step that waits until the
+// waitFallbackStep returns a rollout step that waits until the
 // waypoint r, to which traffic is about to return, has at least one ready pod.
-func (sn *Snapshot) awaitFallbackWaypointStep(r waypointRef) KubectlStep {
+func (sn *Snapshot) waitFallbackStep(r waypointRef) KubectlStep {
 	timeout := cmp.Or(sn.PodWaitTimeout, DefaultTimeout)
 	return KubectlStep{
 		Args:             r.waitArgs("deployment", "jsonpath={.status.readyReplicas}", timeout),
-		awaitedReadiness: &waypointReadinessCheck{waypoint: r, anyPod: true, timeout: timeout},
+		awaitedReadiness: &readinessCheck{waypoint: r, anyPod: true, timeout: timeout},
 	}
 }
 
 // imageWaitCommands returns the lines of a script that wait until the waypoint's
 // Deployment exists and has the required image. They must precede "kubectl rollout
 // status", which could otherwise report on the previous image.
-func (r *waypointReadinessCheck) imageWaitCommands(k kubectl.Command) string {
+func (r *readinessCheck) imageWaitCommands(k kubectl.Command) string {
 	wait := func(condition string) string {
 		return k.CommandLine(r.waypoint.waitArgs("deployment", condition, r.timeout)...) + "\n"
 	}
@@ -182,22 +182,22 @@ func (r *waypointReadinessCheck) imageWaitCommands(k kubectl.Command) string {
 	return wait("create") + wait(`jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=`+*r.requiredImage)
 }
 
-// A waypointReadinessStatus describes how close a waypoint is to meeting a
-// waypointReadinessCheck.
-type waypointReadinessStatus struct {
+// A readinessStatus describes how close a waypoint is to meeting a
+// readinessCheck.
+type readinessStatus struct {
 	conditionMet, failing bool
 	message, hint         string
 }
 
 // evaluatePods evaluates the condition against the waypoint's Deployment and
 // pods.
-func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadinessStatus {
+func (r *readinessCheck) evaluatePods(w *waypointWorkload) readinessStatus {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
 	case ready > 0 && (r.anyPod || (d == nil && r.requiredImage == nil && r.replaced == nil)):
-		return waypointReadinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
+		return readinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
-		return waypointReadinessStatus{
+		return readinessStatus{
 			message: "it has no Deployment yet",
 			hint:    "Check istiod's log, and the istio.io/rev label of the Gateway or, if it has none, of the Namespace.",
 		}
@@ -205,21 +205,21 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 		// Only the pods can show why the waypoint is not ready.
 	case r.requiredImage != nil && !d.usesImage(*r.requiredImage),
 		r.replaced != nil && !d.supersedes(r.replaced):
-		return waypointReadinessStatus{
+		return readinessStatus{
 			message: "its Deployment still has image " + d.Spec.Template.Image(),
 			hint:    "Check istiod's log, and that nothing else sets the Deployment's image.",
 		}
 	case d.Spec.Replicas == 0:
-		return waypointReadinessStatus{message: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
+		return readinessStatus{message: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
 	case d.isRolledOut() && ready > 0:
-		return waypointReadinessStatus{
+		return readinessStatus{
 			conditionMet: true,
 			message:      fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image()),
 		}
 	case d.podCreationError() != "":
-		return waypointReadinessStatus{message: "its pods cannot be created: " + d.podCreationError(), failing: true}
+		return readinessStatus{message: "its pods cannot be created: " + d.podCreationError(), failing: true}
 	}
-	state := waypointReadinessStatus{message: "the rollout is in progress"}
+	state := readinessStatus{message: "the rollout is in progress"}
 	for i := range w.pods {
 		p := &w.pods[i]
 		// A pod of an earlier, failed attempt is about to be replaced.
@@ -229,7 +229,7 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 			continue
 		}
 		obstacle := p.NotReadyReason()
-		state = waypointReadinessStatus{
+		state = readinessStatus{
 			failing: obstacle.IndicatesPodFailure,
 			message: "pod " + p.Name() + ": " + obstacle.String(),
 			hint:    p.TroubleshootingHint(w.kubectl, r.waypoint.namespace),
@@ -242,7 +242,7 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 // readiness condition. It writes each change of their state to log. It returns
 // an error if a pod keeps failing, or the rollout makes no progress for the
 // timeout.
-func (r *waypointReadinessCheck) pollUntilMet(
+func (r *readinessCheck) pollUntilMet(
 	ctx context.Context, readWorkload func(context.Context) (*waypointWorkload, error), log io.Writer,
 ) error {
 	start := time.Now()

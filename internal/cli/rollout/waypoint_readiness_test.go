@@ -93,7 +93,7 @@ func TestAwaitReadiness(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := waypointReadinessCheck{
+			r := readinessCheck{
 				requiredImage: new("a/new"),
 				anyPod:        c.fallback,
 				timeout:       DefaultTimeout,
@@ -211,7 +211,7 @@ func TestRolloutIsFollowedByProgress(t *testing.T) {
 			d.Spec.MinReadySeconds = int(c.minReady.Seconds())
 			d.Status.Replicas = 4
 			d.Status.Available = 4
-			r := waypointReadinessCheck{timeout: DefaultTimeout}
+			r := readinessCheck{timeout: DefaultTimeout}
 			err := r.pollUntilMet(t.Context(), func(context.Context) (*waypointWorkload, error) {
 				d.Status.Updated = int(time.Since(start) / c.step)
 				if c.flapping {
