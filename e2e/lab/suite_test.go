@@ -125,5 +125,6 @@ func (mt *meshTest) commandSteps() []step {
 		{"the printed kubectl commands work", mt.testPrintedCommands},
 		{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
 		{"an account's waypoint survives later changes", mt.testAccounts},
+		{"the guide to an account's waypoint keeps strangers out", mt.testAccountGuide},
 	}
 }
