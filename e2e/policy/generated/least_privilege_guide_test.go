@@ -64,15 +64,20 @@ func TestLeastPrivilegeGuide(t *testing.T) {
 	run("observe", metricsOf(m.With(block), append(calls([]string{blocked}, cartService), admitted...)...), 0)
 	suggestion := run("suggest", nil, 0, secondService+" gets no policy", idleService+" gets no policy")
 	m = withAll(m, parseObjects(t, suggestion)...)
+	expect(t, "in the first dry run", m, slices.Concat(admitted, unobserved, []Request{visitor}), nil)
 	run("ready", readyFlags(m, admitted...), 0, cartService+" (callers seen: 2)", secondService+" (callers seen: 1; open to every client)",
 		secondService+" stays open", idleService+" stays open")
-	expect(t, "with only the generated policies", enforce(m), calls([]string{ambientStranger}, secondService, idleService, idlePod), nil)
+
+	testutil.WriteFile(t, "policies/shop.yaml", enforce(parseObjects(t, suggestion)).YAML())
+	m = enforce(m)
+	stillOpen := calls([]string{ambientStranger}, secondService, idleService, idlePod)
+	expect(t, "with only the generated policies", m, slices.Concat(admitted, stillOpen), calls(strangers, cartService, cartPod))
 
 	rest := g.objects(t, "AuthorizationPolicy/shop/allow-nothing-at-waypoint", "AuthorizationPolicy/shop/allow-nothing-at-pods",
 		"AuthorizationPolicy/shop/public-ingress")
 	testutil.WriteFile(t, "policies/allow-nothing.yaml", rest.YAML())
 	m = withAll(m, rest...)
-	expect(t, "in the dry run", m, slices.Concat(admitted, unobserved, []Request{visitor}), nil)
+	expect(t, "in the last dry run", m, slices.Concat(admitted, stillOpen, []Request{visitor}), nil)
 	out := run("ready", readyFlags(m, admitted...), 2, "READY        "+cartService+" (",
 		"CANNOT TELL  "+secondService, "CANNOT TELL  "+idleService, "CANNOT TELL  "+ingress)
 	if strings.Count(out, "CANNOT TELL") != 3 || strings.Contains(out, "NOT YET") || strings.Contains(out, "open to every client") {
