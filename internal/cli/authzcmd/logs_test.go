@@ -106,6 +106,18 @@ func TestDeniedGRPCCallsInLogs(t *testing.T) {
 		{name: "JSON upstream", line: object, allowed: `"upstream_host":"10.244.0.2:8080"`, denied: `"upstream_host":null`},
 		{name: "invalid token", line: object, allowed: `"grpc_status":"OK"`, denied: `"grpc_status":"Unauthenticated"`},
 		{
+			name:    "invalid token in the details",
+			line:    object,
+			allowed: `"response_code_details":"via_upstream"`,
+			denied:  `"response_code_details":"jwt_authn_access_denied{Jwt_is_expired}"`,
+		},
+		{
+			name:    "unavailable authorization server",
+			line:    object,
+			allowed: `"response_code_details":"via_upstream"`,
+			denied:  `"response_code_details":"ext_authz_error"`,
+		},
+		{
 			name:    "the application's PERMISSION_DENIED",
 			line:    object,
 			allowed: `"response_code_details":"via_upstream","grpc_status":0`,
