@@ -52,7 +52,8 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 			}
 		}
 	}
-	if all == nil && slices.ContainsFunc(found, func(d *policydiff.Difference) bool { return d.Coverage.SearchLimitReached }) {
+	reachedLimit := func(d *policydiff.Difference) bool { return d.Coverage.SearchLimitReached }
+	if all == nil && slices.ContainsFunc(found, reachedLimit) {
 		return nil, errors.New("cannot check whether access would widen: the search stopped at its limit")
 	}
 	return all, nil
