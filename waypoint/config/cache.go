@@ -22,7 +22,7 @@ type compileCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
 	// loadedExtensions holds, by ECDS name, the newest version of each
-	// extension that has loaded. See [chainCompiler.findStandIn].
+	// extension that has loaded. See [chainCompiler.findFallback].
 	loadedExtensions map[string]*filterVersion
 	// internalListeners of the last compilation.
 	prevListeners map[string]resolvedInternalListener

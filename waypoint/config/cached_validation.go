@@ -244,7 +244,7 @@ func (va *Validator) checkCluster(ec *errorCollector, name string, raw []byte) e
 		return err
 	}
 	ec.checkResourceName(name, own)
-	ec.checkCluster(own, rest)
+	ec.checkCluster(clusterParts{unique: own, shared: rest})
 	ec.checkMessage(own)
 	return nil
 }

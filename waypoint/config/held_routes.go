@@ -24,7 +24,7 @@ type routeHold struct {
 	keys    map[routeKey]bool
 	// isOutdated is true if other edits have taken effect since version. No more
 	// routes can then join the hold, because their requests would lose those
-	// edits, such as a new guard.
+	// edits, such as a new plugin that checks requests.
 	isOutdated bool
 }
 

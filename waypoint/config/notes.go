@@ -17,7 +17,7 @@ type Note struct {
 	Resource string `json:"resource"`
 	Text     string `json:"text"`
 	// SkippedPlugin is set if the note is about a plugin that does not run. That
-	// is not harmless, because the plugin may be a guard. It is Text without the
+	// is not harmless, because the plugin may deny requests. It is Text without the
 	// plugin's place in the filter chain.
 	SkippedPlugin string `json:"-"`
 	// Mistake explains SkippedPlugin, if the plugin is an HTTP filter.

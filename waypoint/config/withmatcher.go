@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"strings"
 
 	"google.golang.org/protobuf/types/known/anypb"
 
@@ -20,13 +19,7 @@ import (
 	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
 )
 
-const (
-	compositeFilterTypeName = "envoy.extensions.filters.http.composite.v3.Composite"
-
-	// matcherWrappedTypePrefix precedes the type of a filter in filterTypes if
-	// the filter is inside an ExtensionWithMatcher.
-	matcherWrappedTypePrefix = "\x00wrapped "
-)
+const compositeFilterTypeName = "envoy.extensions.filters.http.composite.v3.Composite"
 
 // A nestedFilterCompiler holds the state for compiling one ExtensionWithMatcher, or
 // a route's matcher for it.
@@ -65,25 +58,20 @@ func (c *nestedFilterCompiler) compileWithMatcher(m *matchingv3.ExtensionWithMat
 	return f, nil
 }
 
-// filterTypeString returns the protobuf type name of the HTTP filter
-// configuration e. For a filter wrapped in ExtensionWithMatcher, it returns the
-// inner type's name with a prefix. The compiler later uses the name to decide
-// how to compile the filter's per-route configuration.
-func (c *chainCompiler) filterTypeString(e decodedAny) string {
+// filterTypeOf returns the type of the HTTP filter configuration e.
+func (c *chainCompiler) filterTypeOf(e decodedAny) filterType {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {
-		return e.TypeName
+		return filterType{name: e.TypeName}
 	}
-	inner, _ := c.unpack(
-		m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // compileWithMatcher reports the error
-	return matcherWrappedTypePrefix + inner.TypeName
+	inner, _ := c.unpack(m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // compileWithMatcher reports the error
+	return filterType{name: inner.TypeName, hasMatcher: true}
 }
 
 // compileRouteMatcher compiles the matcher with which a route overrides the
 // matcher of the named filter.
 func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
-	innerType, ok := strings.CutPrefix(c.filterTypes[name], matcherWrappedTypePrefix)
-	if !ok {
+	if !c.filterTypes[name].hasMatcher {
 		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
 	}
 	if m.GetXdsMatcher() == nil {
@@ -91,7 +79,7 @@ func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.Extension
 	}
 	chain := c.chainBeingBuilt
 	mc := &nestedFilterCompiler{chainCompiler: c, name: name, manager: chain.runtimeChain.HTTP}
-	selector, err := mc.compileFilterMatcher(innerType, m.GetXdsMatcher())
+	selector, err := mc.compileFilterMatcher(c.filterTypes[name].name, m.GetXdsMatcher())
 	chain.pendingResources = append(chain.pendingResources, mc.nested.loading...)
 	return selector, err
 }
