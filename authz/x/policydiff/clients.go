@@ -17,7 +17,10 @@ import (
 // sets, for [Options.Clients]. podMode is the option DefaultPodMode.
 func GroupClients(before, after *manifest.Set, podMode istio.Mode) [][]string {
 	key := func(identity string) Pair[string] {
-		return Pair[string]{proxypath.ClientKey(before, identity, podMode), proxypath.ClientKey(after, identity, podMode)}
+		return Pair[string]{
+			Before: proxypath.ClientKey(before, identity, podMode),
+			After:  proxypath.ClientKey(after, identity, podMode),
+		}
 	}
 	groups := [][]string{nil}
 	index := map[Pair[string]]int{key(""): 0}

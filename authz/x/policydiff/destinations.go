@@ -140,7 +140,8 @@ func (e *edit) secondServiceTasks(b *taskBuilder, names []string) (tasks []*task
 			continue
 		}
 		for _, first := range firstServices[added] {
-			tasks = append(tasks, b.tasksFor(name, taskRole{secondary: true, firstService: manifest.ObjectName(first)})...)
+			role := taskRole{secondary: true, firstService: manifest.ObjectName(first)}
+			tasks = append(tasks, b.tasksFor(name, role)...)
 		}
 	}
 	return tasks

@@ -153,7 +153,8 @@ func (e *edit) resolveDestination(name string) (string, error) {
 		_, err := proxypath.FindPossiblePaths(r.Set, e.policyRevision(r, name, e.options.TCP).Options)
 		return err
 	}
-	if err := find(&e.before); err != nil && find(&e.after) != nil && !e.isUnchangedConflict(e.destination(name).Object) {
+	err := find(&e.before)
+	if err != nil && find(&e.after) != nil && !e.isUnchangedConflict(e.destination(name).Object) {
 		return "", fmt.Errorf("%s: %w", e.before.input.Name, err)
 	}
 	if strings.Contains(name, "/") && !strings.Contains(name, ":") {

@@ -22,5 +22,6 @@ func DroppedHosts(before, after PolicyRevision, o Options) ([]string, error) {
 			hosts.set(side, revision.Manifests.ServiceEntryHosts(ev.destination()))
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(hosts.Before), func(h string) bool { return slices.Contains(hosts.After, h) }), nil
+	isKept := func(host string) bool { return slices.Contains(hosts.After, host) }
+	return slices.DeleteFunc(slices.Clone(hosts.Before), isKept), nil
 }

@@ -77,7 +77,8 @@ func isIrrelevant(field string) bool {
 		}
 	}
 	for _, row := range irrelevantSettings {
-		if matchesAny(row.fields, field) || slices.ContainsFunc(members, func(m string) bool { return matchesAny(row.members, m) }) {
+		isListed := func(member string) bool { return matchesAny(row.members, member) }
+		if matchesAny(row.fields, field) || slices.ContainsFunc(members, isListed) {
 			return true
 		}
 	}

@@ -49,7 +49,7 @@ func (e *resourceEdits) changedSettings() (all []changedSetting) {
 			if was[field] == is[field] {
 				continue
 			}
-			c := changedSetting{Setting: manifest.Setting{Owner: owner, Field: field}, before: was[field], after: is[field]}
+			c := changedSetting{manifest.Setting{Owner: owner, Field: field}, was[field], is[field]}
 			if !c.restatesDefault() && !isIrrelevant(field) {
 				all = append(all, c)
 			}

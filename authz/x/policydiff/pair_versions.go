@@ -52,7 +52,9 @@ func weigh(fields []dnf.Constraint) map[fieldValue]int {
 // forEachEdited calls f with the index of each item of own whose key others lack,
 // and with that of its other version, or -1 if it has none. An item that was split
 // has several versions, the most similar one first.
-func forEachEdited[T any, K comparable](own, others []T, key func(T) K, fields func(T) []dnf.Constraint, f func(i, j int)) {
+func forEachEdited[T any, K comparable](
+	own, others []T, key func(T) K, fields func(T) []dnf.Constraint, f func(i, j int),
+) {
 	edited, versions := onlyIn(own, others, key), onlyIn(others, own, key)
 	type sharer struct{ index, weight int }
 	sharers := map[fieldValue][]sharer{}

@@ -117,7 +117,8 @@ func TestPoliciesDependOnSettings(t *testing.T) {
 		for p := range slices.Chunk(was.Policies, 1) {
 			before.Manifests = was.WithPolicies(p)
 			after.Manifests = is.WithPolicies(p)
-			edits, _ := policydiff.FindResourceEdits(before, after, policydiff.ResourceOptions{FoundChanges: test.foundChanges})
+			o := policydiff.ResourceOptions{FoundChanges: test.foundChanges}
+			edits, _ := policydiff.FindResourceEdits(before, after, o)
 			if edits != nil {
 				got = append(got, p[0].Name)
 			}

@@ -95,13 +95,15 @@ func findEditedResources(own, other *evaluator) editedResources {
 	}
 	// A new host does not make the rest of its route new.
 	isKnown := func(s resourceValue) bool {
-		return known[s] || (!known[resourceValue{scope: s.scope}] && known[resourceValue{field: s.field, value: s.value}])
+		isNewScope := !known[resourceValue{scope: s.scope}]
+		return known[s] || (isNewScope && known[resourceValue{field: s.field, value: s.value}])
 	}
 	e := editedResources{map[*mesh.Rule][]resourceValue{}, slices.DeleteFunc(own.jwtValues(), isKnown)}
 	for _, r := range own.rules {
 		edited := slices.DeleteFunc(routeValues(r), func(s resourceValue) bool {
 			// Every new match has a backend, which the target or the decision names.
-			return isKnown(s) || (s.field == routeBackends && !isKnown(resourceValue{s.scope, routeMatches, r.Describe()}))
+			isNewMatch := !isKnown(resourceValue{s.scope, routeMatches, r.Describe()})
+			return isKnown(s) || (s.field == routeBackends && isNewMatch)
 		})
 		if len(edited) > 0 {
 			e.routes[r] = edited

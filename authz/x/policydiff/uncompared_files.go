@@ -72,7 +72,7 @@ func (u *Uncompared) addFiles(e *edit, c *Compared) {
 	var harmless []*SkippedFile
 	for _, side := range []side{sideAfter, sideBefore} {
 		// The step that renders the new version of a chart also renders the old one.
-		newChart := slices.IndexFunc(causes, func(c skipCause) bool { return c.main().Changed && c.main().IsHelmChart() })
+		newChart := slices.IndexFunc(causes, skipCause.isChangedChart)
 		for _, k := range relevant.at(side) {
 			delete(changed, k.name)
 			if !k.isOpaque {
@@ -80,7 +80,7 @@ func (u *Uncompared) addFiles(e *edit, c *Compared) {
 			}
 			i := slices.IndexFunc(causes, func(c skipCause) bool { return c.main().Step() == k.Step() })
 			switch {
-			case !k.isOpaque && !k.MayAffectResult: // It is unchanged, or for another destination than the selected one.
+			case !k.isOpaque && !k.MayAffectResult: // It is unchanged, or not for the selected destination.
 				harmless = append(harmless, k)
 			case newChart >= 0 && k.IsHelmChart():
 				causes[newChart] = append(causes[newChart], k)
@@ -118,7 +118,8 @@ func (e *edit) relevantSkippedFiles(skipped Pair[[]*SkippedFile], c *Compared) (
 	hasChanges := c.HasChanges()
 	listed := map[string]bool{}
 	mayAffectResult := func(k *SkippedFile) bool {
-		return k.MayAffectResult || k.Impact == manifest.ImpactEnforcingProxies || (k.Impact == manifest.ImpactNone && !hasChanges)
+		return k.MayAffectResult || k.Impact == manifest.ImpactEnforcingProxies ||
+			(k.Impact == manifest.ImpactNone && !hasChanges)
 	}
 	for _, k := range skipped.After {
 		mayHideEdit := !k.isOpaque && k.ConcernsMesh() && len(edited) > 0 && e.after.MayAffect(&k.Skipped, edited...)
@@ -163,6 +164,8 @@ type skipCause []*SkippedFile
 func (c skipCause) main() *SkippedFile {
 	return c[max(slices.IndexFunc(c, func(k *SkippedFile) bool { return k.Changed }), 0)]
 }
+
+func (c skipCause) isChangedChart() bool { return c.main().Changed && c.main().IsHelmChart() }
 
 // edit describes c. skipped holds the files of all causes, and digest is that of the [edit].
 func (c skipCause) edit(skipped Pair[[]*SkippedFile], digest func() string) UncomparedEdit {
@@ -225,7 +228,8 @@ func (e *edit) compareSkippedFiles() (skipped Pair[[]*SkippedFile], changed map[
 
 func (r *revision) skippedFiles(selected []istio.Object) (all []*SkippedFile) {
 	for _, k := range r.SkippedInputs {
-		all = append(all, &SkippedFile{Skipped: k, MayAffectResult: r.MayAffect(&k, selected...), name: r.relativeName(k.File)})
+		mayAffect := r.MayAffect(&k, selected...)
+		all = append(all, &SkippedFile{Skipped: k, MayAffectResult: mayAffect, name: r.relativeName(k.File)})
 	}
 	for _, k := range r.OpaqueInputs {
 		all = append(all, &SkippedFile{Skipped: k, name: r.relativeName(k.File), isOpaque: true})
@@ -234,7 +238,7 @@ func (r *revision) skippedFiles(selected []istio.Object) (all []*SkippedFile) {
 }
 
 // differingFiles returns the files of each side for which the other has none with the same digest.
-func differingFiles(files Pair[[]*SkippedFile], digest func(*SkippedFile) [sha256.Size]byte) (rest Pair[[]*SkippedFile]) {
+func differingFiles[D comparable](files Pair[[]*SkippedFile], digest func(*SkippedFile) D) (rest Pair[[]*SkippedFile]) {
 	for side, own := range files.all() {
 		for _, i := range onlyIn(own, files.at(side.other()), digest) {
 			rest.set(side, append(rest.at(side), own[i]))

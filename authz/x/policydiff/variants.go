@@ -49,14 +49,15 @@ func pairVariants(inputs Pair[Input]) (pairs []variantPair, unpaired []Uncompare
 		other := inputs.at(side.other())
 		for _, v := range own.Variants {
 			pair := variantPair{dir: own.dirOf(v)}
-			i := slices.IndexFunc(other.Variants, func(o manifest.OverlayManifests) bool { return other.dirOf(o) == pair.dir })
-			hasNamesake := i >= 0
+			hasSameDir := func(o manifest.OverlayManifests) bool { return other.dirOf(o) == pair.dir }
+			i := slices.IndexFunc(other.Variants, hasSameDir)
+			isInBoth := i >= 0
 			switch {
-			case (hasNamesake && side == sideBefore) || (!hasNamesake && len(other.Variants) == 1):
+			case (isInBoth && side == sideBefore) || (!isInBoth && len(other.Variants) == 1):
 				pair.revisions.set(side, revision{Set: v.Set, input: &own})
 				pair.revisions.set(side.other(), revision{Set: other.Variants[max(i, 0)].Set, input: &other})
 				pairs = append(pairs, pair)
-			case !hasNamesake && len(own.Variants) > 1:
+			case !isInBoth && len(own.Variants) > 1:
 				unpaired = append(unpaired, UncomparedEdit{
 					Subject: "overlay " + pair.dir,
 					Message: "overlay or environment " + v.OverlayPath + " exists in only one of the two inputs and was not compared",
@@ -143,8 +144,8 @@ func (r *DiffReport) hasSameResult(other *DiffReport) bool {
 			reflect.DeepEqual(a.Values, b.Values) && reflect.DeepEqual(a.BroadRules, b.BroadRules)
 	}
 	isSameDifference := func(a, b *Difference) bool {
-		return slices.Equal(a.Destinations, b.Destinations) && a.Removed == b.Removed && (a.TCP == b.TCP || a.Removed) &&
-			slices.EqualFunc(a.Changes, b.Changes, isSameChange)
+		return slices.Equal(a.Destinations, b.Destinations) && a.Removed == b.Removed &&
+			(a.TCP == b.TCP || a.Removed) && slices.EqualFunc(a.Changes, b.Changes, isSameChange)
 	}
 	return r.Status() == other.Status() && slices.Equal(r.Files.relevantNames(), other.Files.relevantNames()) &&
 		slices.EqualFunc(changed(r), changed(other), isSameDifference)
