@@ -11,11 +11,11 @@ import (
 // ServiceEntry o declares. If o inherits its waypoint from its Namespace, it
 // also inherits each of the two that it does not set.
 func declaredCanary(o, namespace *kubeObject) (canary waypointRef, weight string) {
-	canary, named := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel)
+	canary, named := o.labeledCanary()
 	weight, weighted := o.Metadata.Annotations[canaryWeightAnnotation]
 	if _, own := o.Metadata.Labels[useWaypointLabel]; !own {
 		if !named {
-			canary, _ = waypointFromLabels(namespace, canaryLabel, canaryNamespaceLabel)
+			canary, _ = namespace.labeledCanary()
 		}
 		if !weighted {
 			weight = namespace.Metadata.Annotations[canaryWeightAnnotation]
@@ -26,8 +26,8 @@ func declaredCanary(o, namespace *kubeObject) (canary waypointRef, weight string
 
 // isLabeledFor reports whether a label of o names w as its waypoint or canary.
 func (o *kubeObject) isLabeledFor(w waypointRef) bool {
-	own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel)
-	canary, _ := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel)
+	own, _ := o.labeledWaypoint()
+	canary, _ := o.labeledCanary()
 	return own == w || (canary == w && o.Kind != "Pod")
 }
 
@@ -57,7 +57,7 @@ func (s objectSet) object(key string) *kubeObject {
 // there is none, or if istiod would ignore it.
 func (sn *Snapshot) canaryOf(s objectSet, key string) (canary waypointRef, percent int) {
 	if kind := s[key]["kind"]; (kind != "Service" && kind != "ServiceEntry") || sn.istio.OlderThan(firstCanaryRelease) {
-		return waypointRef{}, 0
+		return noWaypoint, 0
 	}
 	o := s.object(key)
 	namespace := s.object(objectKey("Namespace", "", o.namespace()))
@@ -67,19 +67,19 @@ func (sn *Snapshot) canaryOf(s objectSet, key string) (canary waypointRef, perce
 	}
 	canary, weight := declaredCanary(o, namespace)
 	percent, err := strconv.Atoi(weight)
-	if canary == (waypointRef{}) || err != nil || percent < 0 || percent > 100 {
-		return waypointRef{}, 0
+	if canary == noWaypoint || err != nil || percent < 0 || percent > 100 {
+		return noWaypoint, 0
 	}
 	primary := (&Snapshot{Namespace: *namespace}).effectiveWaypoint(o)
 	accepts := func(w waypointRef) bool {
-		if g := s.object(objectKey("Gateway", w.namespace, w.name)); g != nil {
+		if g := s.object(w.key()); g != nil {
 			return g.takes("service") && (w.namespace == o.namespace() || g.allows(namespace))
 		}
 		// s has a Namespace only if it has all of its Gateways.
 		return w.name != "" && s[objectKey("Namespace", "", w.namespace)] == nil
 	}
 	if canary == primary || !accepts(primary) || !accepts(canary) {
-		return waypointRef{}, 0
+		return noWaypoint, 0
 	}
 	return canary, percent
 }

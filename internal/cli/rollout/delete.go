@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -19,7 +18,7 @@ const deletionTimeout = 10 * time.Second
 // extensions. A stale reference is harmless, whereas a policy without any
 // targetRefs would apply to the whole namespace.
 func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []string, err error) {
-	if err := cmp.Or(sn.unread["namespace"], sn.unread[serviceKind], sn.unread[gatewayKind]); err != nil {
+	if err := sn.readError(ownNamespaceKind, serviceKind, gatewayKind); err != nil {
 		return nil, nil, err
 	}
 	deleted := waypointRef{sn.namespaceName(), waypoint}
@@ -91,7 +90,7 @@ func (sn *Snapshot) detachNamespace(
 	for _, o := range slices.Concat(services, sn.entries, []kubeObject{sn.Namespace}) {
 		relabeled, fallback := sn.detachFromWaypointSteps(&o, deleted)
 		steps = append(steps, relabeled...)
-		if fallback != (waypointRef{}) && len(relabeled) > 0 {
+		if fallback != noWaypoint && len(relabeled) > 0 {
 			steps = slices.Insert(steps, 0, waitProgrammedStep(fallback))
 		}
 		uses := sn.effectiveWaypoint(&o) == deleted
@@ -100,7 +99,7 @@ func (sn *Snapshot) detachNamespace(
 		}
 		waits = append(waits, waitBindingStep(&o, deleted, true))
 		for _, e := range sn.extensionResources {
-			if uses && sn.fallbackWaypoint(&o, deleted) == (waypointRef{}) && e.targets(o.Kind, o.Metadata.Name) {
+			if uses && sn.fallbackWaypoint(&o, deleted) == noWaypoint && e.targets(o.Kind, o.Metadata.Name) {
 				addOnce(&notes, "%s will have no effect on %s without a waypoint", describeObject(&e), describeObject(&o))
 			}
 		}
@@ -117,7 +116,7 @@ func (sn *Snapshot) detachFromWaypointSteps(
 	o *kubeObject, deleted waypointRef,
 ) (steps []KubectlStep, fallback waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
-	if own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {
+	if own, _ := o.labeledWaypoint(); own == deleted {
 		labels[useWaypointLabel] = sn.labelBeforeRollout(o)
 		if _, exists := o.Metadata.Labels[waypointNamespaceLabel]; exists {
 			labels[waypointNamespaceLabel] = nil // it referred to the deleted waypoint
@@ -129,7 +128,7 @@ func (sn *Snapshot) detachFromWaypointSteps(
 			}
 		}
 	}
-	if canary, _ := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel); canary == deleted {
+	if canary, _ := o.labeledCanary(); canary == deleted {
 		labels[canaryLabel] = nil
 		if _, exists := o.Metadata.Labels[canaryNamespaceLabel]; exists {
 			labels[canaryNamespaceLabel] = nil

@@ -40,7 +40,7 @@ func FindHiddenClient(
 			continue
 		}
 		w := waypointOf(actual, d)
-		if w == (waypointRef{}) {
+		if w == noWaypoint {
 			continue
 		}
 		request, err := findHiddenRequest(actual, p, rules, d, w)
@@ -130,12 +130,7 @@ func findHiddenRequest(
 	set *manifest.Set, p *istio.Policy, rules []*securityv1beta1.Rule, d istio.Object, w waypointRef,
 ) (*query.Query, error) {
 	// Clients without an identity cannot use a waypoint, and waypoints do not.
-	waypoints := []string{identityOf(set, w)}
-	for _, g := range set.Mesh.Gateways {
-		if g.IsWaypoint() {
-			addOnce(&waypoints, "%s", identityOf(set, waypointRef{g.Namespace, g.Name}))
-		}
-	}
+	waypoints := waypointIdentities(set, identityOf(set, w))
 	usesWaypoint := &securityv1beta1.Condition{Key: "source.principal", Values: []string{"*"}, NotValues: waypoints}
 	var meant []*securityv1beta1.Rule
 	for _, rule := range rules {
@@ -153,10 +148,9 @@ func findHiddenRequest(
 		return nil, nil
 	}
 	intended := withOnlyRules(set, p, meant...)
-	change, err := findChange(intended, set, d, policydiff.TrafficTo(d, intended, set),
-		func(change *policydiff.DecisionChange) bool {
-			return allowsMore(change) && !change.Before.DecidingRule.IsZero()
-		})
+	change, err := findChange(intended, set, d, func(change *policydiff.DecisionChange) bool {
+		return allowsMore(change) && !change.Before.DecidingRule.IsZero()
+	})
 	if change == nil {
 		return nil, err
 	}

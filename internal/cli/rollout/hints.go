@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
@@ -244,9 +245,14 @@ func (r *StatusReport) jobHint(sn *Snapshot, p *kubeObject, w waypointRef) strin
 // checks them. They concern the waypoint w, and may be meant to admit the principal
 // of a waypoint.
 func (sn *Snapshot) riskOfAdvice(w waypointRef, steps []KubectlStep, principal string) string {
-	before, after := sn.objects(), sn.objectsAfter(steps)
-	for _, prefer := range []bool{false, true} {
-		example, err := sn.findAllowed(sn.view(before, w, prefer), sn.view(after, w, prefer), principal)
+	today, edited := sn.objects(), sn.objectsAfter(steps)
+	for _, side := range []splitSide{otherSide, thisSide} {
+		before, errBefore := sn.model(today, w, side)
+		after, errAfter := sn.model(edited, w, side)
+		example, err := "", cmp.Or(errBefore, errAfter)
+		if err == nil {
+			example, err = findAllowed(before, after, principal)
+		}
 		if err != nil {
 			return "may allow requests that are denied today (" + oneLine(err) + ")"
 		}
@@ -257,24 +263,16 @@ func (sn *Snapshot) riskOfAdvice(w waypointRef, steps []KubectlStep, principal s
 	return ""
 }
 
-// findAllowed describes a request that is denied in the first result of
-// [Snapshot.view] and allowed in the second. It returns "" if there is none.
-func (sn *Snapshot) findAllowed(before, after []byte, skipClient string) (string, error) {
-	was, err := sn.parseView(before)
-	if err != nil {
-		return "", err
-	}
-	is, err := sn.parseView(after)
-	if err != nil {
-		return "", err
-	}
-	for _, d := range policydiff.Destinations(was) {
+// findAllowed describes a request that is denied before and allowed after.
+// It returns "" if there is none.
+func findAllowed(before, after *manifest.Set, skipClient string) (string, error) {
+	for _, d := range policydiff.Destinations(before) {
 		// The advice concerns waypoints, so it does not affect other paths.
-		if waypointOf(was, d) == (waypointRef{}) {
+		if waypointOf(before, d) == noWaypoint {
 			continue
 		}
-		traffic := exceptClient(policydiff.TrafficTo(d, was, is), skipClient)
-		change, err := findChange(was, is, d, traffic, allowsMore)
+		traffic := exceptClient(policydiff.TrafficTo(d, before, after), skipClient)
+		change, err := findChangeIn(traffic, before, after, d, allowsMore)
 		if change != nil {
 			return fmt.Sprintf("%v at %s", &change.ExampleRequest, d), nil
 		}

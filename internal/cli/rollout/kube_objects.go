@@ -133,6 +133,12 @@ func (o *kubeObject) isFinished() bool {
 	return o.Status.Phase == "Succeeded" || o.Status.Phase == "Failed"
 }
 
+// isReady reports whether o is a pod that is ready.
+func (o *kubeObject) isReady() bool {
+	c := o.findCondition("Ready")
+	return c != nil && c.Status == "True"
+}
+
 // isLive reports whether o has neither finished nor been deleted.
 func (o *kubeObject) isLive() bool { return !o.isFinished() && o.Metadata.DeletionTimestamp == "" }
 
@@ -255,4 +261,13 @@ func (o *kubeObject) findCondition(kind string) *statusCondition {
 		}
 	}
 	return nil
+}
+
+// waypointFor returns the type of traffic that the Gateway o handles. If o is nil,
+// it returns Istio's default.
+func (o *kubeObject) waypointFor() string {
+	if o == nil {
+		return "service"
+	}
+	return cmp.Or(o.Metadata.Labels[waypointForLabel], "service")
 }

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -24,16 +25,30 @@ type move struct {
 	from, to    waypointRef
 }
 
-// addLosses reports what the destination of m lacks in the state after.
-func (c *comparison) addLosses(m move, after objectSet, model *manifest.Set) {
+// addLosses reports what the destinations that move lack in the state after.
+func (c *comparison) addLosses(after objectSet) {
+	if len(c.moves) == 0 {
+		return
+	}
+	// The Gateways that the steps delete still have their identities here.
+	all := maps.Clone(c.today)
+	maps.Copy(all, after)
+	if model, err := c.model(all, thisSide); err == nil {
+		for _, m := range c.moves {
+			c.addLossesOf(m, after, model)
+		}
+	}
+}
+
+func (c *comparison) addLossesOf(m move, after objectSet, model *manifest.Set) {
 	old, _ := c.cluster.gateway(m.from)
-	next := after.object(objectKey("Gateway", m.to.namespace, m.to.name))
+	next := after.object(m.to.key())
 	switch {
-	case m.from == waypointRef{}:
+	case m.from == noWaypoint:
 		for _, o := range c.cluster.rulesFor(m.destination) {
 			addOnce(&c.Intended, "%s will apply to %s", describeObject(&o), m.destination)
 		}
-	case m.to == waypointRef{}:
+	case m.to == noWaypoint:
 		for _, o := range c.cluster.rulesFor(m.destination) {
 			c.addLoss(o.Kind != "DestinationRule" || o.originatesTLS(), describeObject(&o), m,
 				"move "+m.destination.String()+" to another waypoint first, or delete "+describeObject(&o))
@@ -41,7 +56,8 @@ func (c *comparison) addLosses(m move, after objectSet, model *manifest.Set) {
 	case old == nil || next == nil:
 		addOnce(&c.NotChecked, "the settings of waypoints %s and %s, because a Gateway could not be read", m.from, m.to)
 	default:
-		c.compareSettings(m, old, next)
+		c.compareProxySettings(m, old, next)
+		c.comparePodSettings(m, old, next)
 		c.compareAttachments(m, old, next)
 		c.compareServerAccess(m, identityOf(model, m.from), identityOf(model, m.to))
 	}
@@ -89,11 +105,14 @@ func (o *kubeObject) providerNames() (names []string) {
 	return names
 }
 
-func (c *comparison) compareSettings(m move, old, next *kubeObject) {
+// compareProxySettings reports the [Snapshot.proxySettings] and the Go filters of
+// the Gateway old that next lacks.
+func (c *comparison) compareProxySettings(m move, old, next *kubeObject) {
 	had := c.cluster.in(m.from.namespace).proxySettings(old)
 	n := c.cluster.in(m.to.namespace)
 	has := n.proxySettings(next)
-	if n.findGateway(m.to.name) == nil && !old.isManualGateway() && m.from.namespace == m.to.namespace {
+	isNew := n.findGateway(m.to.name) == nil
+	if isNew && !old.isManualGateway() && m.from.namespace == m.to.namespace {
 		// The new pods get the mesh's variables and the old Gateway's parameters.
 		has = maps.Clone(had)
 		maps.Copy(has, n.proxySettings(next))
@@ -108,31 +127,36 @@ func (c *comparison) compareSettings(m move, old, next *kubeObject) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(had)) {
 		// Envoy ignores gowaypoint's variables, and the version has its own check.
-		if has[name] != had[name] && name != envoyfilter.PinVariable &&
-			(!c.cluster.requestsEnvoy(old) || !strings.HasPrefix(name, "GOWAYPOINT_")) {
+		wasIgnored := strings.HasPrefix(name, "GOWAYPOINT_") && c.cluster.requestsEnvoy(old)
+		if has[name] != had[name] && !wasIgnored && name != envoyfilter.PinVariable {
 			c.addLoss(affectsResponses(name), "the setting "+name+" of waypoint "+m.from.String(), m,
 				"give waypoint "+m.to.String()+" the same "+name+", for example in its annotation "+envoyfilter.PinAnnotation)
 		}
 	}
+}
+
+// comparePodSettings reports the annotations, labels and parameters that the pods
+// of the Gateway old have, and those of next lack.
+func (c *comparison) comparePodSettings(m move, old, next *kubeObject) {
 	wanted, kept := old.podSettings().PodAnnotations(), next.podSettings().PodAnnotations()
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
-		if isProxySetting(name) && name != envoyfilter.PinAnnotation &&
-			kept[name] != wanted[name] && !old.isManualGateway() {
+		isOtherSetting := isProxySetting(name) && name != envoyfilter.PinAnnotation
+		if isOtherSetting && kept[name] != wanted[name] && !old.isManualGateway() {
 			addOnce(&c.Lost, "waypoint %s lacks the annotation %s=%s", m.to, name, wanted[name])
 		}
 	}
 	for _, field := range []string{"labels", "annotations"} {
 		entries := objectAt(old.Spec.Infrastructure, field)
 		for _, name := range slices.Sorted(maps.Keys(entries)) {
-			if !isProxySetting(name) && name != proxyImageAnnotation &&
-				lookupPath(next.Spec.Infrastructure, field, name) != entries[name] {
+			isForProxy := isProxySetting(name) || name == proxyImageAnnotation
+			if !isForProxy && lookupPath(next.Spec.Infrastructure, field, name) != entries[name] {
 				addOnce(&c.Lost, "waypoint %s lacks %s in its infrastructure.%s", m.to, name, field)
 			}
 		}
 	}
 	ref := stringAt(old.Spec.Infrastructure, "parametersRef", "name")
-	if ref != "" &&
-		(m.from.namespace != m.to.namespace || ref != stringAt(next.Spec.Infrastructure, "parametersRef", "name")) {
+	isKept := m.from.namespace == m.to.namespace && ref == stringAt(next.Spec.Infrastructure, "parametersRef", "name")
+	if ref != "" && !isKept {
 		addOnce(&c.Lost, "waypoint %s lacks the pod settings in ConfigMap %s/%s", m.to, m.from.namespace, ref)
 	}
 }
@@ -147,7 +171,8 @@ func (c *comparison) compareAttachments(m move, old, next *kubeObject) {
 			return (len(selector) > 0 && mesh.Selects(selector, g.podLabels())) ||
 				o.hasParent(istio.Object{Kind: "Gateway", Namespace: g.namespace(), Name: g.Metadata.Name})
 		}
-		if o.Kind == "PeerAuthentication" || !applies(old) || (sameNamespace && applies(next)) {
+		isKept := sameNamespace && applies(next)
+		if o.Kind == "PeerAuthentication" || !applies(old) || isKept {
 			continue
 		}
 		matters := true
@@ -236,7 +261,7 @@ func (sn *Snapshot) admitsOnly(n *Snapshot, service istio.Object, a, b string) (
 	}
 	s := sn.objects()
 	maps.Copy(s, n.objects())
-	set, err := sn.parseView(sn.view(s.withoutWaypoints(), waypointRef{}, false))
+	set, err := sn.model(s.withoutWaypoints(), noWaypoint, otherSide)
 	if err != nil {
 		return false, err
 	}
@@ -250,16 +275,14 @@ func (sn *Snapshot) admitsOnly(n *Snapshot, service istio.Object, a, b string) (
 		}
 		for _, path := range paths.Paths {
 			for i := range path.Proxies {
-				var denied [2]bool
-				for j, identity := range []string{a, b} {
-					result, err := evaluator.EvaluateAt(&path.Proxies[i],
-						query.Query{IsTCPConnection: true, Port: port.Number, ClientIdentity: identity})
-					if err != nil {
-						return false, err
-					}
-					denied[j] = result.Decision() == proxypath.Deny
+				q := query.Query{IsTCPConnection: true, Port: port.Number, ClientIdentity: a}
+				resultA, errA := evaluator.EvaluateAt(&path.Proxies[i], q)
+				q.ClientIdentity = b
+				resultB, errB := evaluator.EvaluateAt(&path.Proxies[i], q)
+				if err := cmp.Or(errA, errB); err != nil {
+					return false, err
 				}
-				if !denied[0] && denied[1] {
+				if resultA.Decision() != proxypath.Deny && resultB.Decision() == proxypath.Deny {
 					return true, nil
 				}
 			}

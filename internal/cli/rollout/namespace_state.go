@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -12,8 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 )
 
-// A Snapshot is a snapshot of the resources in a namespace that affect its
-// waypoints.
+// A Snapshot holds the resources in a namespace that affect its waypoints. The
+// one that [ReadNamespace] returns also stands for the cluster: only it has the
+// Istio installation, the mesh-wide policies and the related namespaces.
 type Snapshot struct {
 	Namespace      kubeObject
 	Pods, Services []kubeObject
@@ -95,6 +97,12 @@ func (sn *Snapshot) withUsers() []*Snapshot {
 	return all
 }
 
+// hasUnknownUsers reports whether namespaces that could not be searched may use
+// the Gateway g, which may be nil.
+func (sn *Snapshot) hasUnknownUsers(g *kubeObject) bool {
+	return g != nil && g.isShared() && sn.usersErr != nil
+}
+
 // gateway returns the Gateway w of any namespace, or nil if it was not found.
 // The result missing is true if it is known not to exist.
 func (sn *Snapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
@@ -106,33 +114,38 @@ func (sn *Snapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
 	return g, g == nil && n.unread[gatewayKind] == nil
 }
 
+// readError returns the error for the first of the kinds that could not be read.
+func (sn *Snapshot) readError(kinds ...string) (err error) {
+	for _, kind := range kinds {
+		err = cmp.Or(err, sn.unread[kind])
+	}
+	return err
+}
+
 // addObjects stores each Kubernetes object in the field of sn that holds
 // objects of its kind, such as Pods or Services.
 func (sn *Snapshot) addObjects(objects []kubeObject) {
-	lists := map[string]*[]kubeObject{
-		"Pod":                   &sn.Pods,
-		"Service":               &sn.Services,
-		"Gateway":               &sn.gateways,
-		"ServiceEntry":          &sn.entries,
-		"WorkloadEntry":         &sn.entries,
-		"AuthorizationPolicy":   &sn.policies,
-		"RequestAuthentication": &sn.policies,
-		"NetworkPolicy":         &sn.networkPolicies,
-		"HTTPRoute":             &sn.routing,
-		"VirtualService":        &sn.routing,
-		"PeerAuthentication":    &sn.routing,
-		"GRPCRoute":             &sn.trafficRules,
-		"TCPRoute":              &sn.trafficRules,
-		"TLSRoute":              &sn.trafficRules,
-		"DestinationRule":       &sn.trafficRules,
-		"ProxyConfig":           &sn.trafficRules,
-	}
 	for _, o := range objects {
-		list := lists[o.Kind]
-		if list == nil {
-			list = &sn.extensionResources
+		switch o.Kind {
+		case "Pod":
+			sn.Pods = append(sn.Pods, o)
+		case "Service":
+			sn.Services = append(sn.Services, o)
+		case "Gateway":
+			sn.gateways = append(sn.gateways, o)
+		case "ServiceEntry", "WorkloadEntry":
+			sn.entries = append(sn.entries, o)
+		case "AuthorizationPolicy", "RequestAuthentication":
+			sn.policies = append(sn.policies, o)
+		case "NetworkPolicy":
+			sn.networkPolicies = append(sn.networkPolicies, o)
+		case "HTTPRoute", "VirtualService", "PeerAuthentication":
+			sn.routing = append(sn.routing, o)
+		case "GRPCRoute", "TCPRoute", "TLSRoute", "DestinationRule", "ProxyConfig":
+			sn.trafficRules = append(sn.trafficRules, o)
+		default:
+			sn.extensionResources = append(sn.extensionResources, o)
 		}
-		*list = append(*list, o)
 	}
 }
 
@@ -153,6 +166,12 @@ type waypointRef struct{ namespace, name string }
 
 func (r waypointRef) String() string { return r.namespace + "/" + r.name }
 
+// key returns the key of the waypoint's Gateway in an [objectSet].
+func (r waypointRef) key() string { return objectKey("Gateway", r.namespace, r.name) }
+
+// noWaypoint is the zero value, for comparisons.
+var noWaypoint waypointRef
+
 // waypointFromLabels reads a reference to a waypoint from the labels of the
 // object o. label is the key for the waypoint's name, such as
 // istio.io/use-waypoint. namespaceLabel is the key for its namespace, which
@@ -166,6 +185,14 @@ func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (r waypoint
 	return r, named
 }
 
+func (o *kubeObject) labeledWaypoint() (w waypointRef, named bool) {
+	return waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel)
+}
+
+func (o *kubeObject) labeledCanary() (w waypointRef, named bool) {
+	return waypointFromLabels(o, canaryLabel, canaryNamespaceLabel)
+}
+
 // effectiveWaypoint returns the waypoint of a Service or pod: the one that its
 // own label names, or else that of the namespace.
 func (sn *Snapshot) effectiveWaypoint(o *kubeObject) waypointRef {
@@ -176,7 +203,7 @@ func (sn *Snapshot) effectiveWaypoint(o *kubeObject) waypointRef {
 // namespaceWaypoint returns the waypoint that the namespace's label names.
 // Objects without a waypoint label inherit it.
 func (sn *Snapshot) namespaceWaypoint() waypointRef {
-	r, _ := waypointFromLabels(&sn.Namespace, useWaypointLabel, waypointNamespaceLabel)
+	r, _ := sn.Namespace.labeledWaypoint()
 	return r
 }
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
@@ -23,12 +22,6 @@ type PolicyVerdict struct {
 // does. It needs no cluster. It returns an error if it could not determine the
 // effect of a pitfall.
 func JudgePolicy(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (PolicyVerdict, error) {
-	enforcers := len(e.By)
-	for _, pitfall := range e.Traps {
-		if pitfall.ID == findingid.WaypointUnused {
-			enforcers--
-		}
-	}
 	var v PolicyVerdict
 	hidden, err := FindHiddenClient(set, p, e, func(d istio.Object) bool { return d.Namespace == p.Namespace })
 	if err != nil {
@@ -36,7 +29,7 @@ func JudgePolicy(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (Polic
 	}
 	isAdmissionChecked := false
 	for _, pitfall := range e.Traps {
-		result := pitfallResult(pitfall.ID, enforcers > 0, false)
+		result := pitfallResult(pitfall.ID, isEnforced(e), false)
 		if pitfall.ID == findingid.WaypointDenied && !isAdmissionChecked {
 			isAdmissionChecked = true
 			result = judgeAdmission(set, p, e)
@@ -54,37 +47,6 @@ func JudgePolicy(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (Polic
 		v.Failures = append(v.Failures, *hidden)
 	}
 	return v, nil
-}
-
-// judgeAdmission rates whether the pods that p selects admit the waypoints of their
-// Services.
-func judgeAdmission(set *manifest.Set, p *istio.Policy, e istio.Enforcement) CheckResult {
-	c := &policyChecker{report: &StatusReport{OK: true}, set: set}
-	isGuarded := map[string]bool{}
-	for _, by := range e.By {
-		isGuarded[by.Guards.Name] = true
-	}
-	for _, w := range set.Workloads(p.Namespace) {
-		for _, s := range set.ServicesOf(w) {
-			if isGuarded[w.Name] && s.Waypoint != nil && !slices.Contains(c.destinations, s.Object) {
-				c.destinations = append(c.destinations, s.Object)
-			}
-		}
-	}
-	var podPolicies []kubeObject
-	for i := range set.Policies {
-		if other := &set.Policies[i].Policy; len(manifest.TargetRefs(other)) == 0 {
-			podPolicies = append(podPolicies, kubeObject{raw: []byte(encodeJSON(other.Spec))})
-		}
-	}
-	c.checkPodsAdmit(podPolicies)
-	switch {
-	case !c.report.OK:
-		return Failed
-	case len(c.report.Checks) > 0:
-		return Warning
-	}
-	return Passed
 }
 
 // IsBypassedByHeadless reports whether a headless Service allows a request that the
@@ -106,7 +68,7 @@ func IsBypassedByHeadless(set *manifest.Set, service, waypoint istio.Object, pol
 			s.Waypoint = &waypoint
 		}
 	}
-	change, err := findChange(intended, set, service, policydiff.TrafficTo(service, intended, set), allowsMore)
+	change, err := findChange(intended, set, service, allowsMore)
 	return change != nil, err
 }
 
@@ -115,4 +77,15 @@ func IsBypassedByHeadless(set *manifest.Set, service, waypoint istio.Object, pol
 func MayServeHTTP(set *manifest.Set, service istio.Object) bool {
 	ports := set.Ports(service)
 	return len(ports) == 0 || slices.ContainsFunc(ports, func(p istio.Port) bool { return p.HTTP })
+}
+
+// isEnforced reports whether some enforcer in e is not an unused waypoint.
+func isEnforced(e istio.Enforcement) bool {
+	unused := 0
+	for _, pitfall := range e.Traps {
+		if pitfall.ID == findingid.WaypointUnused {
+			unused++
+		}
+	}
+	return len(e.By) > unused
 }

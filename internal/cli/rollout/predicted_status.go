@@ -27,7 +27,8 @@ const (
 type failureID struct {
 	problem problem
 	object  istio.Object
-	detail  string
+	port    uint16 // of a closedPort
+	message string // of an otherProblem
 }
 
 // identifyLastCheck records what the check that was added last is about.
@@ -36,7 +37,7 @@ func (r *StatusReport) identifyLastCheck(id failureID) { r.Checks[len(r.Checks)-
 // failureID returns the identity of c. By default, that is its message.
 func (c *StatusCheck) failureID() failureID {
 	if c.id.problem == otherProblem {
-		return failureID{detail: c.Message}
+		return failureID{message: c.Message}
 	}
 	return c.id
 }
@@ -88,7 +89,7 @@ func (c *comparison) isNewFailure(check *StatusCheck, w waypointRef, today map[w
 }
 
 func (c *comparison) addFixForFailure(check *StatusCheck, after objectSet) {
-	isDeletion := after[objectKey("Gateway", c.waypoint.namespace, c.waypoint.name)] == nil
+	isDeletion := after[c.waypoint.key()] == nil
 	switch {
 	case isDeletion && check.id.problem == policyNotInForce:
 		addOnce(&c.Fixes,

@@ -21,7 +21,7 @@ func (sn *Snapshot) retargetPolicies(
 		if old == newWaypoint {
 			old = sn.movedFrom(moved) // a sync may have removed the targets since
 		}
-		if old == (waypointRef{}) || sn.isMeantToDiffer(moved, newWaypoint) {
+		if old == noWaypoint || sn.isMeantToDiffer(moved, newWaypoint) {
 			continue
 		}
 		switch {

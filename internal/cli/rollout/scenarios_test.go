@@ -170,7 +170,7 @@ func (s *scenario) namespace(name string) *Snapshot {
 			hidden[modelKinds[kind]] = true
 		}
 	}
-	if o := s.objects.object(objectKey("Namespace", "", name)); o != nil && sn.unread["namespace"] == nil {
+	if o := s.objects.object(objectKey("Namespace", "", name)); o != nil && sn.unread[ownNamespaceKind] == nil {
 		sn.Namespace = *o
 	}
 	sn.Namespace.Kind = "Namespace"

@@ -216,7 +216,7 @@ func (r *StatusReport) scope(sn *Snapshot) []*Snapshot {
 			slices.Concat([]kubeObject{n.Namespace}, n.Services, n.entries, n.Pods),
 			func(o kubeObject) bool {
 				w := n.effectiveWaypoint(&o)
-				canary, _ := waypointFromLabels(&o, canaryLabel, canaryNamespaceLabel)
+				canary, _ := o.labeledCanary()
 				_, missing := sn.gateway(w)
 				return missing || w == r.waypoint() || canary == r.waypoint()
 			})

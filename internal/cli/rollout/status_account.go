@@ -21,7 +21,7 @@ func (c *policyChecker) checkAccounts() {
 		w := waypointRef{sn.namespaceName(), name}
 		for _, account := range sn.accountsOf(w) {
 			m := sn.membersOf(w, account)
-			models := sync.OnceValues(func() (modelPair, error) { return c.strayModels(m.strays, w) })
+			models := sync.OnceValues(func() (strayModels, error) { return c.modelStrays(m.strays, w) })
 			seen := map[istio.Object]bool{}
 			for _, o := range slices.Concat(m.strays, m.optedOut) {
 				isLeftHere := m.percent > 0 && sn.effectiveWaypoint(o) == here
@@ -36,7 +36,7 @@ func (c *policyChecker) checkAccounts() {
 
 // checkStray reports that o does not use the waypoint w of its account.
 func (c *policyChecker) checkStray(
-	o *kubeObject, w waypointRef, account string, m *membership, models func() (modelPair, error),
+	o *kubeObject, w waypointRef, account string, m *membership, models func() (strayModels, error),
 ) {
 	sn, r := c.cluster, c.report
 	g := sn.findGateway(w.name)
@@ -116,12 +116,12 @@ func (sn *Snapshot) servesRequests(p *kubeObject) bool {
 		slices.ContainsFunc(sn.Services, func(s kubeObject) bool { return s.selectsPod(p) })
 }
 
-// A modelPair holds the cluster as it is, and as it is meant to be.
-type modelPair struct{ actual, intended *manifest.Set }
+// strayModels holds the cluster as it is, and as it is meant to be.
+type strayModels struct{ actual, intended *manifest.Set }
 
-// strayModels returns today's model, and one in which the strays use the waypoint
+// modelStrays returns today's model, and one in which the strays use the waypoint
 // w. Each stray pod is a workload of its own, because its siblings may have moved.
-func (c *policyChecker) strayModels(strays []*kubeObject, w waypointRef) (models modelPair, err error) {
+func (c *policyChecker) modelStrays(strays []*kubeObject, w waypointRef) (models strayModels, err error) {
 	objects := maps.Clone(c.objects)
 	for _, o := range strays {
 		objects.apply(new(patchStep(o, jsonObject{"metadata": jsonObject{"ownerReferences": nil}})))
@@ -139,8 +139,8 @@ func (c *policyChecker) strayModels(strays []*kubeObject, w waypointRef) (models
 }
 
 // harmOfStray describes how the clients of o are affected, given the result of
-// [policyChecker.strayModels]. It returns "" if they are not.
-func (c *policyChecker) harmOfStray(o *kubeObject, models func() (modelPair, error)) (string, error) {
+// [policyChecker.modelStrays]. It returns "" if they are not.
+func (c *policyChecker) harmOfStray(o *kubeObject, models func() (strayModels, error)) (string, error) {
 	pair, err := models()
 	if err != nil {
 		return "", err
@@ -159,7 +159,7 @@ func (c *policyChecker) harmOfStray(o *kubeObject, models func() (modelPair, err
 		there, _ := evaluate(policydiff.PolicyRevision{Manifests: intended, Options: options}, &change.ExampleRequest)
 		return allowsMore(change) && there.deniedIdentity == ""
 	}
-	change, err := findChange(intended, actual, d, policydiff.TrafficTo(d, intended, actual), evades)
+	change, err := findChange(intended, actual, d, evades)
 	if change != nil {
 		return fmt.Sprintf("it allows %v, which is %s there (%s)", &change.ExampleRequest, change.Before.Decision, change.Before.DecidedBy), nil
 	}

@@ -2,10 +2,7 @@ package rollout
 
 import (
 	"fmt"
-	"slices"
 	"strings"
-
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // eastWestClass is the class of the gateways that connect networks. istiod
@@ -14,8 +11,6 @@ const eastWestClass = "istio-east-west"
 
 // networkLabel names the network that an east-west gateway leads into.
 const networkLabel = "topology.istio.io/network"
-
-var relayedHostPattern = lazyregexp.New(`"inbound-vip\|\d+\|tcp\|([^"|]+)"`)
 
 // checkEastWestGateway checks that other networks can find the Gateway g, and
 // that its replicas have Services to relay to.
@@ -48,13 +43,14 @@ func (r *StatusReport) checkEastWestGateway(sn *Snapshot, g *kubeObject, proxies
 			r.addNotChecked("services", "the Services of pod "+p.pod, p.clustersErr)
 			continue
 		}
-		var hosts []string
-		for _, m := range relayedHostPattern().FindAllSubmatch(p.clusters, -1) {
-			name, _, _ := strings.Cut(string(m[1]), ".svc.")
-			hosts = append(hosts, name)
+		relayed := map[string]bool{}
+		for _, cluster := range p.serviceClusters() {
+			if cluster.Protocol == "tcp" && cluster.Subset == "" {
+				service, _, _ := strings.Cut(cluster.Host, ".svc.")
+				relayed[service] = true
+			}
 		}
-		slices.Sort(hosts)
-		if n := len(slices.Compact(hosts)); n > 0 {
+		if n := len(relayed); n > 0 {
 			r.addPassedCheck("services", fmt.Sprintf("Services and waypoints that pod %s relays to: %d", p.pod, n))
 		} else {
 			r.addCheck("services", Warning, "pod "+p.pod+" relays to no Service",

@@ -140,7 +140,7 @@ func (c *policyChecker) checkSiblingGaps(n *Snapshot, gaps []siblingGap) (report
 			// Pods that admit only the waypoint are protected.
 			waypoint := identityOf(c.set, n.effectiveWaypoint(gap.guarded))
 			traffic := exceptClient(policydiff.TrafficTo(d, intended, intended), waypoint)
-			change, err = findChange(intended, c.set, d, traffic, allowsMore)
+			change, err = findChangeIn(traffic, intended, c.set, d, allowsMore)
 		}
 		switch {
 		case change != nil:
@@ -159,7 +159,7 @@ func (c *policyChecker) checkSiblingGaps(n *Snapshot, gaps []siblingGap) (report
 // suggests only edits that cannot allow a request that is denied today.
 func (c *policyChecker) siblingHint(n *Snapshot, gap *siblingGap) string {
 	waypoint := waypointOf(c.set, gap.open.destination())
-	if gap.open.isHeadless() || waypoint == (waypointRef{}) {
+	if gap.open.isHeadless() || waypoint == noWaypoint {
 		return fmt.Sprintf("Unless that is intended, add a DENY policy that selects the pods and has notPrincipals: [%s].",
 			identityOf(c.set, n.effectiveWaypoint(gap.guarded)))
 	}

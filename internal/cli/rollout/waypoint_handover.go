@@ -35,8 +35,8 @@ type handover struct {
 func (p *handover) addService(
 	sn *Snapshot, s *kubeObject, newWaypoint waypointRef, percent int,
 ) *kubeObject {
-	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
-	canary, hasCanary := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
+	own, _ := s.labeledWaypoint()
+	canary, hasCanary := s.labeledCanary()
 	fallback := sn.fallbackWaypoint(s, newWaypoint)
 	_, inheritsCanary := sn.Namespace.Metadata.Labels[canaryLabel]
 	resumed := own == newWaypoint && canary == fallback && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
@@ -96,8 +96,8 @@ func (p *handover) steps() (steps []KubectlStep) {
 // connections to the Service s that currently use newWaypoint. If so, applying
 // percent is a partial or full rollback to the old waypoint.
 func isCanaryRollback(s *kubeObject, newWaypoint waypointRef, percent int) bool {
-	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
-	canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
+	own, _ := s.labeledWaypoint()
+	canary, _ := s.labeledCanary()
 	// Istio ignores an invalid weight, too.
 	current, _ := strconv.Atoi(s.Metadata.Annotations[canaryWeightAnnotation])
 	return (own == newWaypoint && percent < 100) || (canary == newWaypoint && percent < current)
