@@ -44,19 +44,12 @@ func (sn *Snapshot) shareOf(o *kubeObject, w waypointRef) (percent int, uses boo
 	return 0, false
 }
 
-// object returns the object of s with the given key, or nil.
-func (s objectSet) object(key string) *kubeObject {
-	if s[key] == nil {
-		return nil
-	}
-	return newKubeObject(s[key])
-}
-
 // canaryOf returns the canary waypoint of the object with the given key in s,
 // and the percentage of connections that it gets. It returns zero values if
 // there is none, or if istiod would ignore it.
 func (sn *Snapshot) canaryOf(s objectSet, key string) (canary waypointRef, percent int) {
-	if kind := s[key]["kind"]; (kind != "Service" && kind != "ServiceEntry") || sn.istio.OlderThan(firstCanaryRelease) {
+	isService := s[key]["kind"] == "Service" || s[key]["kind"] == "ServiceEntry"
+	if !isService || sn.istio.OlderThan(firstCanaryRelease) {
 		return noWaypoint, 0
 	}
 	o := s.object(key)
@@ -67,10 +60,11 @@ func (sn *Snapshot) canaryOf(s objectSet, key string) (canary waypointRef, perce
 	}
 	canary, weight := declaredCanary(o, namespace)
 	percent, err := strconv.Atoi(weight)
-	if canary == noWaypoint || err != nil || percent < 0 || percent > 100 {
+	isValidWeight := err == nil && percent >= 0 && percent <= 100
+	if canary == noWaypoint || !isValidWeight {
 		return noWaypoint, 0
 	}
-	primary := (&Snapshot{Namespace: *namespace}).effectiveWaypoint(o)
+	primary := waypointIn(namespace, o)
 	accepts := func(w waypointRef) bool {
 		if g := s.object(w.key()); g != nil {
 			return g.takes("service") && (w.namespace == o.namespace() || g.allows(namespace))

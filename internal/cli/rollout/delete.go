@@ -22,33 +22,9 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 		return nil, nil, err
 	}
 	deleted := waypointRef{sn.namespaceName(), waypoint}
-	var checks, waits []KubectlStep
-	var h handover
-	services := slices.Clone(sn.Services)
-	for i := range services {
-		s := &sn.Services[i]
-		// If the remaining waypoint does not exist, Effects reports the consequences.
-		fallback := sn.fallbackWaypoint(s, deleted)
-		if isCanaryRollback(s, deleted, 0) && fallback.namespace == sn.namespaceName() &&
-			sn.findGateway(fallback.name) != nil &&
-			!slices.ContainsFunc(checks, func(c KubectlStep) bool { return c.awaitedReadiness.waypoint == fallback }) {
-			checks = append(checks, sn.waitFallbackStep(fallback))
-		}
-		services[i] = *h.addService(sn, s, deleted, 0)
+	if steps, notes, err = sn.detachAll(deleted); err != nil {
+		return nil, nil, err
 	}
-	for _, n := range sn.withUsers() {
-		if n != sn {
-			services = n.Services
-		}
-		detached, awaited, more, err := n.detachNamespace(deleted, services, sn.PodWaitTimeout)
-		if err != nil {
-			return nil, nil, err
-		}
-		steps = append(steps, detached...)
-		waits = append(waits, awaited...)
-		notes = append(notes, more...)
-	}
-	steps = slices.Concat(checks, h.steps(), steps, waits)
 	g := sn.findGateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
@@ -79,6 +55,36 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 	return steps, notes, nil
 }
 
+// detachAll returns the steps that take all traffic away from the waypoint deleted.
+func (sn *Snapshot) detachAll(deleted waypointRef) (steps []KubectlStep, notes []string, err error) {
+	var checks, waits []KubectlStep
+	var h handover
+	var services []kubeObject
+	isAwaited := map[waypointRef]bool{}
+	for _, s := range sn.Services {
+		// If the fallback does not exist, Effects reports the consequences.
+		fallback := sn.fallbackWaypoint(&s, deleted)
+		if isCanaryRollback(&s, deleted, 0) && sn.hasGateway(fallback) && !isAwaited[fallback] {
+			isAwaited[fallback] = true
+			checks = append(checks, sn.waitFallbackStep(fallback))
+		}
+		services = append(services, *h.addService(sn, &s, deleted, 0))
+	}
+	for _, n := range sn.withUsers() {
+		if n != sn {
+			services = n.Services
+		}
+		detached, awaited, more, err := n.detachNamespace(deleted, services, sn.PodWaitTimeout)
+		if err != nil {
+			return nil, nil, err
+		}
+		steps = append(steps, detached...)
+		waits = append(waits, awaited...)
+		notes = append(notes, more...)
+	}
+	return slices.Concat(checks, h.steps(), steps, waits), notes, nil
+}
+
 // detachNamespace returns the steps that remove the labels for the waypoint
 // deleted from sn, whose Services are services by then, and the steps that wait
 // for the effect.
@@ -94,7 +100,9 @@ func (sn *Snapshot) detachNamespace(
 			steps = slices.Insert(steps, 0, waitProgrammedStep(fallback))
 		}
 		uses := sn.effectiveWaypoint(&o) == deleted
-		if (o.Kind != "Service" && o.Kind != "ServiceEntry") || (len(relabeled) == 0 && !uses) {
+		isService := o.Kind == "Service" || o.Kind == "ServiceEntry"
+		isAffected := uses || len(relabeled) > 0
+		if !isService || !isAffected {
 			continue
 		}
 		waits = append(waits, waitBindingStep(&o, deleted, true))
@@ -118,9 +126,7 @@ func (sn *Snapshot) detachFromWaypointSteps(
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := o.labeledWaypoint(); own == deleted {
 		labels[useWaypointLabel] = sn.labelBeforeRollout(o)
-		if _, exists := o.Metadata.Labels[waypointNamespaceLabel]; exists {
-			labels[waypointNamespaceLabel] = nil // it referred to the deleted waypoint
-		}
+		removeIfSet(labels, o.Metadata.Labels, waypointNamespaceLabel) // it referred to the deleted waypoint
 		if _, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 			annotations[previousWaypointAnnotation] = nil
 			if old, ok := labels[useWaypointLabel].(string); ok && old != "none" {
@@ -130,12 +136,8 @@ func (sn *Snapshot) detachFromWaypointSteps(
 	}
 	if canary, _ := o.labeledCanary(); canary == deleted {
 		labels[canaryLabel] = nil
-		if _, exists := o.Metadata.Labels[canaryNamespaceLabel]; exists {
-			labels[canaryNamespaceLabel] = nil
-		}
-		if _, exists := o.Metadata.Annotations[canaryWeightAnnotation]; exists {
-			annotations[canaryWeightAnnotation] = nil
-		}
+		removeIfSet(labels, o.Metadata.Labels, canaryNamespaceLabel)
+		removeIfSet(annotations, o.Metadata.Annotations, canaryWeightAnnotation)
 	}
 	if len(labels) > 0 {
 		if o.Metadata.Annotations[movedAnnotation] == movedByCommand {

@@ -173,10 +173,7 @@ func abbreviateChanges(changes []string) string {
 // straysAmong returns a Service or pod for each of the destinations that belongs
 // to an account of the waypoint w, but does not use w.
 func (sn *Snapshot) straysAmong(destinations []istio.Object, w waypointRef) (found []*kubeObject) {
-	var strays []*kubeObject
-	for _, account := range sn.accountsOf(w) {
-		strays = append(strays, sn.membersOf(w, account).strays...)
-	}
+	strays := sn.straysOf(w)
 	for _, d := range destinations {
 		if i := slices.IndexFunc(strays, func(o *kubeObject) bool { return o.destination() == d }); i >= 0 {
 			found = append(found, strays[i])

@@ -17,20 +17,20 @@ import (
 const firstCanaryRelease = 31
 
 // checkCanarySupport returns an error if istiod would ignore the percentage,
-// and a note if that is unknown.
-func (sn *Snapshot) checkCanarySupport(percent int) (notes []string, err error) {
-	if percent%100 == 0 {
-		return nil, nil
+// and adds a note if that is unknown.
+func (p *planner) checkCanarySupport() error {
+	istiod, percent := &p.cluster.istio, p.options.TrafficPercent
+	switch {
+	case percent%100 == 0:
+		return nil
+	case istiod.OlderThan(firstCanaryRelease):
+		return fmt.Errorf("a canary of %d%% requires Istio 1.%d or later, but istiod is %s: use 0%% or 100%%",
+			percent, firstCanaryRelease, istiod.Version)
+	case istiod.VersionErr != nil:
+		addOnce(&p.notes, "not checked: a canary gets no traffic before Istio 1.%d (%s)",
+			firstCanaryRelease, oneLine(istiod.VersionErr))
 	}
-	if sn.istio.OlderThan(firstCanaryRelease) {
-		return nil, fmt.Errorf("a canary of %d%% requires Istio 1.%d or later, but istiod is %s: use 0%% or 100%%",
-			percent, firstCanaryRelease, sn.istio.Version)
-	}
-	if sn.istio.VersionErr != nil {
-		notes = append(notes, fmt.Sprintf("not checked: a canary gets no traffic before Istio 1.%d (%s)",
-			firstCanaryRelease, oneLine(sn.istio.VersionErr)))
-	}
-	return notes, nil
+	return nil
 }
 
 // versionPin returns the value of [envoyfilter.PinAnnotation] that a new

@@ -70,6 +70,13 @@ func mergePatch(to, patch jsonObject) jsonObject {
 	return out
 }
 
+// removeIfSet makes patch remove the label or annotation key, if current has it.
+func removeIfSet(patch jsonObject, current map[string]string, key string) {
+	if _, set := current[key]; set {
+		patch[key] = nil
+	}
+}
+
 // diffObjects returns the JSON merge patch that turns before into after.
 func diffObjects(before, after jsonObject) jsonObject {
 	patch := jsonObject{}

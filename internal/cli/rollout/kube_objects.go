@@ -118,6 +118,9 @@ func isAllowPolicy(o kubeObject) bool {
 	return o.Kind == "AuthorizationPolicy" && cmp.Or(stringAt(o.spec, "action"), "ALLOW") == "ALLOW"
 }
 
+// isGatewayPod reports whether the pod o belongs to a waypoint or another Gateway.
+func (o *kubeObject) isGatewayPod() bool { return o.Metadata.Labels[gatewayNameLabel] != "" }
+
 // isJobPod reports whether o is a pod of a Job.
 func (o *kubeObject) isJobPod() bool {
 	return o.Kind == "Pod" && len(o.Metadata.Owners) > 0 && o.Metadata.Owners[0].Kind == "Job"

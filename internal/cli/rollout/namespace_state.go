@@ -78,6 +78,11 @@ func (sn *Snapshot) allPolicies() []kubeObject {
 	return all
 }
 
+// enrollable returns the objects of sn that can have a waypoint label.
+func (sn *Snapshot) enrollable() []kubeObject {
+	return slices.Concat([]kubeObject{sn.Namespace}, sn.Services, sn.entries, sn.Pods)
+}
+
 // in returns the snapshot of the named namespace, or nil if it was not read.
 func (sn *Snapshot) in(name string) *Snapshot {
 	for _, n := range sn.namespaces() {
@@ -195,9 +200,12 @@ func (o *kubeObject) labeledCanary() (w waypointRef, named bool) {
 
 // effectiveWaypoint returns the waypoint of a Service or pod: the one that its
 // own label names, or else that of the namespace.
-func (sn *Snapshot) effectiveWaypoint(o *kubeObject) waypointRef {
-	namespace, name := mesh.Waypoint(sn.namespaceName(), o.Metadata.Labels, sn.Namespace.Metadata.Labels)
-	return waypointRef{namespace, name}
+func (sn *Snapshot) effectiveWaypoint(o *kubeObject) waypointRef { return waypointIn(&sn.Namespace, o) }
+
+// waypointIn is like [Snapshot.effectiveWaypoint] for the given Namespace.
+func waypointIn(namespace, o *kubeObject) (w waypointRef) {
+	w.namespace, w.name = mesh.Waypoint(namespace.Metadata.Name, o.Metadata.Labels, namespace.Metadata.Labels)
+	return w
 }
 
 // namespaceWaypoint returns the waypoint that the namespace's label names.
@@ -233,7 +241,7 @@ func (sn *Snapshot) waypointNames() (names []string) {
 func (sn *Snapshot) serviceAccounts() []string {
 	all := map[string]bool{}
 	for i := range sn.Pods {
-		if p := &sn.Pods[i]; p.Metadata.Labels[gatewayNameLabel] == "" {
+		if p := &sn.Pods[i]; !p.isGatewayPod() {
 			all[p.serviceAccount()] = true
 		}
 	}

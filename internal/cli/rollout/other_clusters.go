@@ -32,8 +32,8 @@ func (sn *Snapshot) globalScopes() []serviceScope {
 // labels that make it so. s may be nil.
 func (sn *Snapshot) globalLabels(scopes []serviceScope, s *kubeObject) (labels jsonObject, global bool) {
 	for _, scope := range scopes {
-		if s == nil || !scope.NamespaceSelector.Selects(sn.Namespace.Metadata.Labels) ||
-			!scope.ServicesSelector.Selects(s.Metadata.Labels) {
+		selectsService := s != nil && scope.ServicesSelector.Selects(s.Metadata.Labels)
+		if !selectsService || !scope.NamespaceSelector.Selects(sn.Namespace.Metadata.Labels) {
 			continue
 		}
 		keys := slices.Collect(maps.Keys(scope.ServicesSelector.MatchLabels))
@@ -77,7 +77,7 @@ func (sn *Snapshot) waypointsOf(s objectSet, key string) (all []waypointRef) {
 		namespace = *changed
 	}
 	canary, percent := sn.canaryOf(s, key)
-	if w := (&Snapshot{Namespace: namespace}).effectiveWaypoint(o); w.name != "" && percent < 100 {
+	if w := waypointIn(&namespace, o); w.name != "" && percent < 100 {
 		all = append(all, w)
 	}
 	if percent > 0 {
@@ -102,11 +102,8 @@ type GlobalChange struct {
 // reachable from those clusters.
 func (sn *Snapshot) PlanForOtherClusters(waypoint string, steps []KubectlStep) (GlobalChange, []KubectlStep) {
 	c := GlobalChange{waypoint: waypointRef{sn.namespaceName(), waypoint}}
-	before, after := sn.objects(), sn.objects()
-	for i := range steps {
-		after.apply(&steps[i])
-	}
-	c.deletes = after[objectKey("Gateway", sn.namespaceName(), waypoint)] == nil
+	before, after := sn.objects(), sn.objectsAfter(steps)
+	c.deletes = after[c.waypoint.key()] == nil
 	scopes, inherited := sn.globalScopes(), jsonObject{}
 	for _, n := range sn.withUsers() {
 		for i := range n.Services {

@@ -32,9 +32,7 @@ func (sn *Snapshot) podLabelSteps(
 		meta := jsonObject{"labels": labels}
 		own, named := p.Metadata.Labels[useWaypointLabel]
 		_, kept := p.Metadata.Annotations[previousWaypointAnnotation]
-		if _, set := p.Metadata.Labels[waypointNamespaceLabel]; set {
-			labels[waypointNamespaceLabel] = nil
-		}
+		removeIfSet(labels, p.Metadata.Labels, waypointNamespaceLabel)
 		switch {
 		case waypoint == "":
 			labels[useWaypointLabel] = sn.labelBeforeRollout(p)
@@ -243,8 +241,10 @@ func (sn *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject,
 	}
 	for _, path := range podTemplatePaths {
 		parent := objectAt(at.decode(), path[:len(path)-1]...)
-		if parent != nil &&
-			(len(path) > 2 || parent[path[1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")) {
+		// Every owner has a spec, so a field directly in it must exist or be known.
+		isInTemplate := len(path) > 2
+		isKnownField := parent[path[len(path)-1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")
+		if parent != nil && (isInTemplate || isKnownField) {
 			return at, path, nil
 		}
 	}

@@ -2,8 +2,8 @@ package rollout
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
+	"reflect"
 )
 
 // RestartNotes returns a note for each running waypoint whose pods istiod will
@@ -26,7 +26,7 @@ func (s *KubectlStep) restartsWaypoint() bool {
 		return false
 	}
 	edited := s.editedTarget()
-	return edited != nil && edited.podInputs() != g.podInputs()
+	return edited != nil && !edited.podInputs().equal(g.podInputs())
 }
 
 // editedTarget returns the target of s after the step, or nil if s deletes it.
@@ -50,9 +50,9 @@ func (s *KubectlStep) editedTarget() *kubeObject {
 
 // podInputs is what istiod copies from a Gateway to its pod template.
 type podInputs struct {
-	image, revision string
-	// These are formatted, so that they can be compared.
-	parameters, labels, annotations string
+	image, revision     string
+	parameters          any
+	labels, annotations map[string]string
 }
 
 func (o *kubeObject) podInputs() podInputs {
@@ -61,8 +61,13 @@ func (o *kubeObject) podInputs() podInputs {
 	return podInputs{
 		image:       o.Metadata.Annotations[proxyImageAnnotation],
 		revision:    o.Metadata.Labels[revisionLabel],
-		parameters:  encodeJSON(lookupPath(o.Spec.Infrastructure, "parametersRef")),
-		labels:      fmt.Sprint(o.podLabels()),
-		annotations: fmt.Sprint(annotations),
+		parameters:  lookupPath(o.Spec.Infrastructure, "parametersRef"),
+		labels:      o.podLabels(),
+		annotations: annotations,
 	}
+}
+
+func (p podInputs) equal(q podInputs) bool {
+	return p.image == q.image && p.revision == q.revision && reflect.DeepEqual(p.parameters, q.parameters) &&
+		maps.Equal(p.labels, q.labels) && maps.Equal(p.annotations, q.annotations)
 }

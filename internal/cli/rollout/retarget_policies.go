@@ -42,8 +42,8 @@ func (sn *Snapshot) retargetPolicies(
 		return nil, nil, err
 	}
 	for _, p := range slices.Concat(sn.policies, sn.extensionResources) {
-		if p.namespace() != newWaypoint.namespace || !slices.ContainsFunc(oldWaypoints, p.targetsGateway) ||
-			sn.hasEquivalentAt(&p, newWaypoint.name) {
+		targetsOld := p.namespace() == newWaypoint.namespace && slices.ContainsFunc(oldWaypoints, p.targetsGateway)
+		if !targetsOld || sn.hasEquivalentAt(&p, newWaypoint.name) {
 			continue
 		}
 		refs := append(p.targetRefs(), gatewayTarget(newWaypoint.name))

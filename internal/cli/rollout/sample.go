@@ -43,11 +43,14 @@ type interval struct {
 // A sample is the traffic of any number of replicas.
 type sample []interval
 
+// An adminGetter requests a path from the admin port of one replica.
+type adminGetter = func(path string) ([]byte, error)
+
 // A counterReader fills in top from the admin endpoints that get requests.
-type counterReader func(get func(string) ([]byte, error), top *admin.TopResponse) error
+type counterReader func(get adminGetter, top *admin.TopResponse) error
 
 // readTop is the [counterReader] for gowaypoint.
-func readTop(get func(string) ([]byte, error), top *admin.TopResponse) error {
+func readTop(get adminGetter, top *admin.TopResponse) error {
 	body, err := get("top")
 	if err == nil && json.Unmarshal(body, top) != nil {
 		return errors.New("it does not run gowaypoint")
@@ -57,16 +60,17 @@ func readTop(get func(string) ([]byte, error), top *admin.TopResponse) error {
 
 // sampleReplica watches one replica for the duration d.
 func sampleReplica(
-	ctx context.Context, get func(string) ([]byte, error), d time.Duration, read counterReader,
+	ctx context.Context, get adminGetter, d time.Duration, read counterReader,
 ) (sample, error) {
 	var in interval
-	for i, top := range []*admin.TopResponse{&in.first, &in.last} {
-		if err := sleep(ctx, time.Duration(i)*d); err != nil {
-			return nil, err
-		}
-		if err := read(get, top); err != nil {
-			return nil, err
-		}
+	if err := read(get, &in.first); err != nil {
+		return nil, err
+	}
+	if err := sleep(ctx, d); err != nil {
+		return nil, err
+	}
+	if err := read(get, &in.last); err != nil {
+		return nil, err
 	}
 	return sample{in}, nil
 }
@@ -78,7 +82,7 @@ func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d tim
 	if err != nil {
 		return nil, err
 	}
-	watch := func(_ string, get func(string) ([]byte, error)) (sample, error) {
+	watch := func(_ string, get adminGetter) (sample, error) {
 		return sampleReplica(ctx, get, d, readTop)
 	}
 	return samplePods(ctx, k, w.namespace, workload.pods, watch)
@@ -87,7 +91,7 @@ func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d tim
 // samplePods calls watch for each of the pods that is ready.
 func samplePods(
 	ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod,
-	watch func(pod string, get func(string) ([]byte, error)) (sample, error),
+	watch func(pod string, get adminGetter) (sample, error),
 ) (sample, error) {
 	pods = slices.DeleteFunc(slices.Clone(pods), func(p replicas.Pod) bool { return !p.Ready() })
 	if len(pods) == 0 {
@@ -97,7 +101,7 @@ func samplePods(
 	errs := make([]error, len(pods))
 	forEach(len(pods), func(i int) {
 		errs[i] = replicas.ReadAdmin(ctx, k, namespace, pods[i].Name(), adminTimeout,
-			func(get func(string) ([]byte, error)) (err error) {
+			func(get adminGetter) (err error) {
 				samples[i], err = watch(pods[i].Name(), get)
 				return err
 			})
@@ -193,7 +197,9 @@ func (s sample) faults() (out []diagnosis.FailureCount) {
 				continue
 			}
 			seen[k] = true
-			if share := s.share(&f); share >= 0.1 || (share > 0 && f.Cause == failures.EndpointDenied) {
+			share := s.share(&f)
+			deniesWaypoint := share > 0 && f.Cause == failures.EndpointDenied
+			if share >= 0.1 || deniesWaypoint {
 				out = append(out, f)
 			}
 		}

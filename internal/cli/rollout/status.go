@@ -167,22 +167,25 @@ func (sn *Snapshot) chooseWaypoint(name string) waypointRef {
 	names := sn.waypointNames()
 	if sn.unread[gatewayKind] != nil {
 		for i := range sn.Pods {
-			if p := &sn.Pods[i]; p.isGatewayService() && p.Metadata.Labels[gatewayNameLabel] != "" {
+			if p := &sn.Pods[i]; p.isGatewayService() && p.isGatewayPod() {
 				addOnce(&names, "%s", p.Metadata.Labels[gatewayNameLabel])
 			}
 		}
 	}
-	if !slices.Contains(names, name) && (name != "" || len(names) == 0) {
-		for _, o := range slices.Concat([]kubeObject{sn.Namespace}, sn.Services, sn.entries, sn.Pods) {
+	hasMatch := slices.Contains(names, name) || (name == "" && len(names) > 0)
+	if !hasMatch {
+		for _, o := range sn.enrollable() {
 			w := sn.effectiveWaypoint(&o)
-			if w.name != "" && w.namespace != sn.namespaceName() && (name == "" || name == w.name) {
+			isElsewhere := w.name != "" && w.namespace != sn.namespaceName()
+			if isElsewhere && (name == "" || name == w.name) {
 				return w
 			}
 		}
 	}
 	fallback := replicas.ChooseDefaultWaypointName(names)
-	if w := sn.namespaceWaypoint(); w.namespace == sn.namespaceName() && !slices.Contains(names, fallback) &&
-		slices.Contains(names, w.name) {
+	w := sn.namespaceWaypoint()
+	namespaceHasOwn := w.namespace == sn.namespaceName() && slices.Contains(names, w.name)
+	if namespaceHasOwn && !slices.Contains(names, fallback) {
 		fallback = w.name
 	}
 	return waypointRef{sn.namespaceName(), cmp.Or(name, fallback)}
@@ -212,14 +215,13 @@ func (r *StatusReport) scope(sn *Snapshot) []*Snapshot {
 	}
 	// Leave out the namespaces that use only other waypoints of this one.
 	return slices.DeleteFunc(sn.withUsers(), func(n *Snapshot) bool {
-		return n != sn && !slices.ContainsFunc(
-			slices.Concat([]kubeObject{n.Namespace}, n.Services, n.entries, n.Pods),
-			func(o kubeObject) bool {
-				w := n.effectiveWaypoint(&o)
-				canary, _ := o.labeledCanary()
-				_, missing := sn.gateway(w)
-				return missing || w == r.waypoint() || canary == r.waypoint()
-			})
+		concernsReport := func(o kubeObject) bool {
+			w := n.effectiveWaypoint(&o)
+			canary, _ := o.labeledCanary()
+			_, missing := sn.gateway(w)
+			return missing || w == r.waypoint() || canary == r.waypoint()
+		}
+		return n != sn && !slices.ContainsFunc(n.enrollable(), concernsReport)
 	})
 }
 
@@ -318,8 +320,9 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	isOverriddenByDefault := annotated != "" && annotated != image && image == w.defaultImage
 	isUnrequested := image != w.defaultImage && !d.usesImage(annotated)
 	parametersMaySetImage := annotated == "" && g.Spec.Infrastructure != nil
+	isMisplaced := annotated == "" && misplaced != "" && misplaced != image
 	switch {
-	case !g.isManualGateway() && annotated == "" && misplaced != "" && misplaced != image:
+	case !g.isManualGateway() && isMisplaced:
 		r.addCheck("image", Failed, fmt.Sprintf("the Gateway requests %s in spec.infrastructure, where istiod ignores it, and the Deployment has image %s",
 			misplaced, image), "Move the annotation to the Gateway's metadata, or remove it.")
 	case g.isManualGateway() && annotated != "" && annotated != image:
@@ -344,4 +347,13 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 		r.addCheck("image", result, "the rollout of image "+image+" is not complete",
 			"Follow it with: "+r.kubectl.CommandLine("rollout", "status", "-n", r.Namespace, "deployment/"+d.Metadata.Name))
 	}
+}
+
+// describe returns the kind and name of o, and its namespace if that is not the
+// waypoint's.
+func (r *StatusReport) describe(o *kubeObject) string {
+	if o.namespace() != r.Namespace && o.Kind != "Namespace" {
+		return describeObject(o) + " in namespace " + o.namespace()
+	}
+	return describeObject(o)
 }

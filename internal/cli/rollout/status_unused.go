@@ -39,7 +39,8 @@ func (c *policyChecker) checkRouteParents() {
 					Name:      stringAt(ref, "name"),
 				}
 				home := c.cluster.in(parent.Namespace)
-				if parent.Kind == "Service" && home != nil && home.unread[serviceKind] == nil && c.cluster.findDestination(parent) == nil {
+				knowsServices := home != nil && home.unread[serviceKind] == nil
+				if parent.Kind == "Service" && knowsServices && c.cluster.findDestination(parent) == nil {
 					c.report.addCheck("route", Warning, fmt.Sprintf("%s has the parent %s, which does not exist", c.report.describe(&o), parent),
 						"Correct the route's parentRefs, or create the Service.")
 				}
@@ -81,8 +82,8 @@ func (p *proxyStatus) whyNotPatched(patch any) string {
 		return "the context GATEWAY is for ingress and egress gateways"
 	}
 	name, operation := stringAt(patch, "patch", "value", "name"), stringAt(patch, "patch", "operation")
-	addsFilter := strings.HasSuffix(stringAt(patch, "applyTo"), "_FILTER") && name != "" &&
-		(operation == "ADD" || operation == "REPLACE" || strings.HasPrefix(operation, "INSERT_"))
+	adds := operation == "ADD" || operation == "REPLACE" || strings.HasPrefix(operation, "INSERT_")
+	addsFilter := adds && name != "" && strings.HasSuffix(stringAt(patch, "applyTo"), "_FILTER")
 	if dump := p.policies.listeners; addsFilter && dump != nil && !bytes.Contains(dump, []byte(name+`"`)) {
 		return "the waypoint has no filter " + name
 	}

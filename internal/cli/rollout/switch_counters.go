@@ -136,11 +136,11 @@ func (ts tallies) add(more tallies, sign float64) tallies {
 // sampleTallies is like [sampleReplica], but also fills in the tallies. counted
 // has the replica's counters at the end of its previous sample, and is updated.
 func sampleTallies(
-	ctx context.Context, get func(string) ([]byte, error), d time.Duration, envoy bool, counted tallies,
+	ctx context.Context, get adminGetter, d time.Duration, envoy bool, counted tallies,
 ) (sample, error) {
 	var readings []tallies
 	var times []time.Time
-	s, err := sampleReplica(ctx, get, d, func(get func(string) ([]byte, error), top *admin.TopResponse) error {
+	s, err := sampleReplica(ctx, get, d, func(get adminGetter, top *admin.TopResponse) error {
 		ts, err := readTallies(get, top, envoy)
 		readings = append(readings, ts)
 		times = append(times, time.Now())
@@ -160,7 +160,7 @@ func sampleTallies(
 var rbacDeniedPattern = lazyregexp.New(`(?m)^(http\..*|tcp)\.rbac\.denied: (\d+)`)
 
 // readTallies returns the counters of a replica. For gowaypoint, it fills in top.
-func readTallies(get func(string) ([]byte, error), top *admin.TopResponse, envoy bool) (tallies, error) {
+func readTallies(get adminGetter, top *admin.TopResponse, envoy bool) (tallies, error) {
 	ts := tallies{}
 	clusters, err := get("clusters?format=json")
 	if err == nil {

@@ -75,8 +75,9 @@ func (sn *Snapshot) rulesFor(d istio.Object) (rules []kubeObject) {
 		}
 		gateways := listAt(o.spec, "gateways")
 		inMesh := len(gateways) == 0 || slices.Contains(gateways, any("mesh"))
-		if o.hasParent(d) || (inMesh && slices.ContainsFunc(listAt(o.spec, "hosts"), namesDestination)) ||
-			(o.podSelector() == nil && namesDestination(lookupPath(o.spec, "host"))) {
+		isVirtualService := inMesh && slices.ContainsFunc(listAt(o.spec, "hosts"), namesDestination)
+		isDestinationRule := o.podSelector() == nil && namesDestination(lookupPath(o.spec, "host"))
+		if o.hasParent(d) || isVirtualService || isDestinationRule {
 			rules = append(rules, o)
 		}
 	}
@@ -111,7 +112,8 @@ func (c *policyChecker) checkRouteConditions(o *kubeObject, d istio.Object) {
 		}
 		for _, condition := range listAt(parent, "conditions") {
 			kind := stringAt(condition, "type")
-			if stringAt(condition, "status") != "False" || (kind != "Accepted" && kind != "ResolvedRefs") {
+			isRequired := kind == "Accepted" || kind == "ResolvedRefs"
+			if !isRequired || stringAt(condition, "status") != "False" {
 				continue
 			}
 			result := Failed
@@ -132,7 +134,8 @@ func (c *policyChecker) checkVirtualService(o *kubeObject) {
 		for _, route := range routes {
 			weight, _ := lookupPath(route, "weight").(float64)
 			service, ok := o.serviceNamed(stringAt(route, "destination", "host"))
-			if !ok || (weight == 0 && len(routes) > 1) {
+			isUnused := weight == 0 && len(routes) > 1
+			if !ok || isUnused {
 				continue
 			}
 			problem, certain := c.cluster.whyUnroutable(service, stringAt(route, "destination", "subset"))
@@ -170,10 +173,11 @@ func (sn *Snapshot) whyUnroutable(service istio.Object, subset string) (problem 
 				continue
 			}
 			pods := slices.DeleteFunc(slices.Clone(n.Pods), func(p kubeObject) bool { return !s.selectsPod(&p) })
-			// A Service without pods may be scaled to zero, or have other endpoints.
-			if len(pods) == 0 || slices.ContainsFunc(slices.Concat(pods, n.entries), func(p kubeObject) bool {
+			mayBeInSubset := func(p kubeObject) bool {
 				return p.Kind == "WorkloadEntry" || mesh.Selects(stringsAt(defined, "labels"), p.Metadata.Labels)
-			}) {
+			}
+			// A Service without pods may be scaled to zero, or have other endpoints.
+			if len(pods) == 0 || slices.ContainsFunc(slices.Concat(pods, n.entries), mayBeInSubset) {
 				return "", false
 			}
 			return name + ", which selects no pod", true

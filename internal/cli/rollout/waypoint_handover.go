@@ -11,7 +11,7 @@ import (
 // hundred milliseconds.
 const propagationDelay = 2 * time.Second
 
-// A handover plans how to move Services from one waypoint to another
+// A handover holds the steps that move Services from one waypoint to another
 // without losing connections.
 //
 // Simply changing a Service's label would make istiod update ztunnel and both
@@ -24,25 +24,22 @@ const propagationDelay = 2 * time.Second
 // 1.31 lack the feature, so the steps have no effect there.
 type handover struct {
 	setupSteps []KubectlStep // configure the waypoint that gains traffic
-	// Move the traffic while both waypoints are configured.
-	shiftSteps []KubectlStep
+	shiftSteps []KubectlStep // move the traffic while both waypoints are configured
 }
 
-// addService adds to p the steps that safely shift percent of the
+// addService adds to h the steps that safely shift percent of the
 // connections to the Service s to newWaypoint. It returns the Service with the
 // labels that it will have after those steps. The caller must still add the
 // steps that set the final labels.
-func (p *handover) addService(
+func (h *handover) addService(
 	sn *Snapshot, s *kubeObject, newWaypoint waypointRef, percent int,
 ) *kubeObject {
 	own, _ := s.labeledWaypoint()
 	canary, hasCanary := s.labeledCanary()
 	fallback := sn.fallbackWaypoint(s, newWaypoint)
 	_, inheritsCanary := sn.Namespace.Metadata.Labels[canaryLabel]
-	resumed := own == newWaypoint && canary == fallback && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
-	if fallback.namespace != sn.namespaceName() || sn.findGateway(fallback.name) == nil || inheritsCanary ||
-		(hasCanary && canary != newWaypoint && !resumed) {
-		// There is no second waypoint, or the canary label is in use.
+	isOtherCanary := hasCanary && canary != newWaypoint && !s.isRollingBack(newWaypoint, fallback)
+	if !sn.hasGateway(fallback) || inheritsCanary || isOtherCanary {
 		return s
 	}
 	state := s.decode()
@@ -52,11 +49,9 @@ func (p *handover) addService(
 	}
 	prepare := func(waypoint waypointRef) {
 		labels := jsonObject{canaryLabel: waypoint.name}
-		if _, set := s.Metadata.Labels[canaryNamespaceLabel]; set {
-			labels[canaryNamespaceLabel] = nil
-		}
-		record(&p.setupSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
-		record(&p.setupSteps, labelStep(s, labels))
+		removeIfSet(labels, s.Metadata.Labels, canaryNamespaceLabel)
+		record(&h.setupSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
+		record(&h.setupSteps, labelStep(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
@@ -64,7 +59,7 @@ func (p *handover) addService(
 		prepare(fallback)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
-		record(&p.shiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
+		record(&h.shiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
 			"labels":      jsonObject{useWaypointLabel: sn.labelBeforeRollout(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
@@ -73,7 +68,7 @@ func (p *handover) addService(
 			prepare(newWaypoint)
 		}
 		if !isSplit(percent) {
-			record(&p.shiftSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
+			record(&h.shiftSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
 	return newKubeObject(state)
@@ -83,13 +78,21 @@ func (p *handover) addService(
 // waypoints, in two phases. The first phase makes istiod configure the
 // receiving waypoint, and the second shifts the traffic to it. Each phase ends
 // with a pause for the configuration to propagate.
-func (p *handover) steps() (steps []KubectlStep) {
-	for _, phase := range [][]KubectlStep{p.setupSteps, p.shiftSteps} {
+func (h *handover) steps() (steps []KubectlStep) {
+	for _, phase := range [][]KubectlStep{h.setupSteps, h.shiftSteps} {
 		if len(phase) > 0 {
 			steps = slices.Concat(steps, phase, []KubectlStep{sleepStep(propagationDelay)})
 		}
 	}
 	return steps
+}
+
+// isRollingBack reports whether the Service o has only had the first phase of a
+// handover from the waypoint w to fallback, because a command was interrupted.
+func (o *kubeObject) isRollingBack(w, fallback waypointRef) bool {
+	own, _ := o.labeledWaypoint()
+	canary, _ := o.labeledCanary()
+	return own == w && canary == fallback && o.Metadata.Annotations[canaryWeightAnnotation] == "0"
 }
 
 // isCanaryRollback reports whether percent is lower than the percentage of the

@@ -193,8 +193,9 @@ type readinessStatus struct {
 // pods.
 func (r *readinessCheck) evaluatePods(w *waypointWorkload) readinessStatus {
 	d, ready := w.deployment, w.readyPodCount()
+	onlyPodsMatter := d == nil && r.requiredImage == nil && r.replaced == nil
 	switch {
-	case ready > 0 && (r.anyPod || (d == nil && r.requiredImage == nil && r.replaced == nil)):
+	case ready > 0 && (r.anyPod || onlyPodsMatter):
 		return readinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
 		return readinessStatus{
@@ -248,7 +249,8 @@ func (r *readinessCheck) pollUntilMet(
 	start := time.Now()
 	healthyAt := time.Now()
 	deadline := start.Add(r.timeout)
-	stages := map[[3]int]bool{}
+	type stage struct{ replicas, updated, available int }
+	reached := map[stage]bool{}
 	last := ""
 	for {
 		w, err := readWorkload(ctx)
@@ -273,8 +275,8 @@ func (r *readinessCheck) pollUntilMet(
 		}
 		if d := w.deployment; d != nil {
 			// Only a new stage is progress, so a flapping pod cannot prolong the wait.
-			if stage := [3]int{d.Status.Replicas, d.Status.Updated, d.Status.Available}; !stages[stage] {
-				stages[stage] = true
+			if s := (stage{d.Status.Replicas, d.Status.Updated, d.Status.Available}); !reached[s] {
+				reached[s] = true
 				deadline = time.Now().Add(r.timeout + time.Duration(d.Spec.MinReadySeconds)*time.Second)
 			}
 		}
