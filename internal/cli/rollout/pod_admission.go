@@ -28,7 +28,8 @@ func findAdmission(set *manifest.Set, d istio.Object) (admission, error) {
 	a := admission{ports: len(ports)}
 	evaluator := proxypath.Evaluator{Manifests: set}
 	for _, port := range ports {
-		results, err := evaluator.Evaluate(pathOptions(set, d, true), &query.Query{IsTCPConnection: true, Port: port.Number})
+		q := &query.Query{IsTCPConnection: true, Port: port.Number}
+		results, err := evaluator.Evaluate(pathOptions(set, d, true), q)
 		if err != nil {
 			return a, err
 		}

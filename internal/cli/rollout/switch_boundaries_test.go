@@ -20,7 +20,7 @@ func TestTimeoutsCountOnceForBothProxies(t *testing.T) {
 	for envoy, errors := range map[bool]int{true: 10, false: 3} {
 		ts := tallies{}
 		testutil.NoError(t, ts.addEndpoints(fmt.Appendf(nil, clusters, errors), envoy))
-		if got, want := ts.of("cart").endpoints, (count{100, 10, 0}); got != want {
+		if got, want := ts.of(flowID{host: "cart"}).endpoints, (count{100, 10, 0}); got != want {
 			t.Errorf("envoy = %t: got %v, want %v", envoy, got, want)
 		}
 	}
@@ -29,27 +29,28 @@ func TestTimeoutsCountOnceForBothProxies(t *testing.T) {
 func TestIstioMetricsByHostAndStatus(t *testing.T) {
 	const cart = "cart.shop.svc.cluster.local"
 	for _, c := range []struct {
-		host, status, wantHost string
-		wantBad                float64
+		host, status string
+		wantFlow     flowID
+		wantBad      float64
 	}{
-		{cart, "399", cart, 0},
-		{cart, "400", cart, 1},
-		{cart, "0", cart, 1},
-		{"unknown", "404", otherHosts, 1},
-		{"car", "200", otherHosts, 0},
-		{"db", "200", otherHosts, 0},
+		{cart, "399", flowID{host: cart}, 0},
+		{cart, "400", flowID{host: cart}, 1},
+		{cart, "0", flowID{host: cart}, 1},
+		{"unknown", "404", flowID{kind: toOthers}, 1},
+		{"car", "200", flowID{kind: toOthers}, 0},
+		{"db", "200", flowID{kind: toOthers}, 0},
 	} {
-		ts := tallies{cart: {}, "db.shop.svc.cluster.local" + tcpSuffix: {}}
+		ts := tallies{{host: cart}: {}, {host: "db.shop.svc.cluster.local", tcp: true}: {}}
 		ts.addIstioMetrics(fmt.Sprintf("istio_requests_total{destination_service=%q,response_code=%q} 1\n", c.host, c.status), false)
-		if got, want := ts.of(c.wantHost).clients, (count{1, c.wantBad, 0}); got != want {
-			t.Errorf("%s with status %s: %s has %v, want %v", c.host, c.status, c.wantHost, got, want)
+		if got, want := ts.of(c.wantFlow).clients, (count{1, c.wantBad, 0}); got != want {
+			t.Errorf("%s with status %s: %s has %v, want %v", c.host, c.status, c.wantFlow, got, want)
 		}
 	}
 }
 
 func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
 	requests := func(total, bad float64) tally { return tally{clients: count{total, bad, 0}, complete: true} }
-	round := func(t tally) sample { return sample{{tallies: tallies{"cart": &t}, length: 10 * time.Second}} }
+	round := func(t tally) sample { return sample{{tallies: tallies{{host: "cart"}: &t}, length: 10 * time.Second}} }
 	for _, c := range []struct {
 		name          string
 		before, after tally
@@ -73,8 +74,8 @@ func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
 
 func TestRareServiceDoesNotDecideTheVerdict(t *testing.T) {
 	round := sample{{length: time.Second, tallies: tallies{
-		"busy": {clients: count{total: 1000}, complete: true},
-		"rare": {clients: count{total: 1}, complete: true},
+		{host: "busy"}: {clients: count{total: 1000}, complete: true},
+		{host: "rare"}: {clients: count{total: 1}, complete: true},
 	}}}
 	change := trafficChange{before: round, after: round}
 	if passed, doubts, _ := change.summarize(); len(passed) != 2 || len(doubts) != 0 {

@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
@@ -87,40 +86,78 @@ func (t *tally) resolve(other *tally) count {
 	}
 	c.bad += refused
 	// They were denials, unless gowaypoint shows another cause, such as a rate limit.
-	if other.grpc.denied > 0 || t.grpc.bad > refused || extra/other.clients.total < refused/c.total/2 {
+	areFewUnexplained := extra/other.clients.total < refused/c.total/2
+	if other.grpc.denied > 0 || t.grpc.bad > refused || areFewUnexplained {
 		c.denied += refused
 	}
 	return c
 }
 
-// tallies holds a tally for the host of each Service, with tcpSuffix for its TCP
-// ports, for "HOST from CLIENT", and for the following pseudo hosts.
-type tallies map[string]*tally
+// A flowKind says which requests a flow counts.
+type flowKind int
 
 const (
-	tcpSuffix  = " (TCP)"
-	fromClient = " from "
-	// otherHosts has the requests to pod IPs, and those without a route.
-	otherHosts = "other destinations"
-	// allHosts has the policies' denials, which Envoy's own counters have only for
+	toService flowKind = iota
+	// toOthers has the requests to pod IPs, and those without a route.
+	toOthers
+	// atPolicies has the policies' denials, which Envoy's own counters have only for
 	// the whole waypoint, among the requests that reached an endpoint.
-	allHosts = "policies of all Services"
+	atPolicies
 )
 
-func (ts tallies) of(host string) *tally {
-	if ts[host] == nil {
-		ts[host] = &tally{}
+// A flowID identifies a flow.
+type flowID struct {
+	kind   flowKind
+	host   string // of the Service, for the kind toService
+	tcp    bool
+	client string // as NAMESPACE/ACCOUNT; empty for all clients
+}
+
+func (id flowID) String() string {
+	name := id.host
+	switch id.kind {
+	case toOthers:
+		name = "other destinations"
+	case atPolicies:
+		name = "policies of all Services"
 	}
-	return ts[host]
+	if id.tcp {
+		name += " (TCP)"
+	}
+	if id.client != "" {
+		name += " from " + id.client
+	}
+	return name
+}
+
+// isTotal reports whether id has all requests to its destination, and no others.
+// Such flows do not overlap.
+func (id flowID) isTotal() bool { return id.client == "" && id.kind != atPolicies }
+
+// from returns the flow of one client to the destination of id.
+func (id flowID) from(client string) flowID {
+	id.client = client
+	return id
+}
+
+// tallies holds a tally for each flow.
+type tallies map[flowID]*tally
+
+// of returns the tally of a flow, and adds it if necessary.
+func (ts tallies) of(id flowID) *tally {
+	if ts[id] == nil {
+		ts[id] = &tally{}
+	}
+	return ts[id]
 }
 
 // get is like [tallies.of], but does not modify ts.
-func (ts tallies) get(host string) *tally { return cmp.Or(ts[host], &tally{}) }
+func (ts tallies) get(id flowID) *tally { return cmp.Or(ts[id], &tally{}) }
 
 // add adds the counters of more, multiplied by sign, to ts, and returns ts.
 func (ts tallies) add(more tallies, sign float64) tallies {
-	for name, u := range more {
-		t := ts.of(name)
+	for id, u := range more {
+		t := ts.of(id)
 		t.clients.add(u.clients, sign)
 		t.grpc.add(u.grpc, sign)
 		t.ambiguous.add(u.ambiguous, sign)
@@ -138,22 +175,22 @@ func (ts tallies) add(more tallies, sign float64) tallies {
 func sampleTallies(
 	ctx context.Context, get adminGetter, d time.Duration, envoy bool, counted tallies,
 ) (sample, error) {
-	var readings []tallies
-	var times []time.Time
-	s, err := sampleReplica(ctx, get, d, func(get adminGetter, top *admin.TopResponse) error {
-		ts, err := readTallies(get, top, envoy)
-		readings = append(readings, ts)
-		times = append(times, time.Now())
+	var first, last tallies
+	var start, end time.Time
+	s, err := sampleReplica(ctx, get, d, func(get adminGetter, top *admin.TopResponse) (err error) {
+		first, start = last, end
+		last, err = readTallies(get, top, envoy)
+		end = time.Now()
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	s[0].tallies = tallies{}.add(readings[1], 1).add(readings[0], -1)
-	s[0].earlier = readings[0].add(counted, -1)
-	s[0].length = times[1].Sub(times[0])
+	s[0].tallies = tallies{}.add(last, 1).add(first, -1)
+	s[0].earlier = first.add(counted, -1)
+	s[0].length = end.Sub(start)
 	clear(counted)
-	maps.Copy(counted, readings[1])
+	maps.Copy(counted, last)
 	return s, nil
 }
 
@@ -183,16 +220,9 @@ func readTallies(get adminGetter, top *admin.TopResponse, envoy bool) (tallies, 
 	stats, err := get("stats?filter=" + url.QueryEscape(`rbac\.denied`))
 	for _, m := range rbacDeniedPattern().FindAllStringSubmatch(string(stats), -1) {
 		n, _ := strconv.ParseFloat(m[2], 64) // it has only digits
-		ts.of(withProtocol(allHosts, m[1])).endpoints.add(count{1, 1, 1}, n)
+		ts.of(flowID{kind: atPolicies, tcp: m[1] == "tcp"}).endpoints.add(count{1, 1, 1}, n)
 	}
 	return ts, err
-}
-
-func withProtocol(host, protocol string) string {
-	if protocol == "tcp" {
-		return host + tcpSuffix
-	}
-	return host
 }
 
 // addEndpoints adds the response of /clusters, which no mesh setting turns off.
@@ -228,13 +258,14 @@ func (ts tallies) addEndpoints(body []byte, envoy bool) error {
 		}
 		n := count{total: stats["rq_success"] + stats["rq_error"], bad: stats["rq_error"]}
 		open := stats["rq_active"]
-		if name.Protocol == "tcp" {
+		isTCP := name.Protocol == "tcp"
+		if isTCP {
 			n = count{total: stats["cx_total"], bad: stats["cx_connect_fail"]}
 			open = stats["cx_active"]
 		}
 		ts.add(tallies{
-			withProtocol(name.Host, name.Protocol): {endpoints: n, open: open},
-			withProtocol(allHosts, name.Protocol):  {endpoints: count{total: n.total}},
+			{host: name.Host, tcp: isTCP}:  {endpoints: n, open: open},
+			{kind: atPolicies, tcp: isTCP}: {endpoints: count{total: n.total}},
 		}, 1)
 	}
 	return nil
@@ -277,35 +308,35 @@ func (ts tallies) addIstioMetrics(text string, envoy bool) {
 		} else if status == 401 {
 			t.status401 = n
 		}
-		host := labels["destination_service"]
-		if ts[host] == nil {
-			host = otherHosts
+		id := flowID{host: labels["destination_service"]}
+		if ts[id] == nil {
+			id = flowID{kind: toOthers}
 		}
-		ts.add(tallies{host: t}, 1)
+		ts.add(tallies{id: t}, 1)
 		if p, ok := istioname.ParsePrincipal(labels["source_principal"]); ok {
-			ts.add(tallies{host + fromClient + p.Namespace + "/" + p.ServiceAccount: t}, 1)
+			ts.add(tallies{id.from(p.Namespace + "/" + p.ServiceAccount): t}, 1)
 		}
-		ts.of(otherHosts).complete = true
+		ts.of(flowID{kind: toOthers}).complete = true
 	}
 	// A Service without a series is idle, unless its endpoints get requests. Then a
 	// Telemetry resource has turned off its metrics.
-	hasMetrics := ts.of(otherHosts).complete
-	for host, t := range ts {
-		if hasMetrics && t.endpoints.total == 0 && !strings.HasSuffix(host, tcpSuffix) {
+	hasMetrics := ts.of(flowID{kind: toOthers}).complete
+	for id, t := range ts {
+		if hasMetrics && t.endpoints.total == 0 && !id.tcp {
 			t.complete = true
 		}
 	}
 }
 
-// addTop adds gowaypoint's own counters, which stand in for missing Istio metrics.
+// addTop adds gowaypoint's own counters, which replace missing Istio metrics.
 func (ts tallies) addTop(top *admin.TopResponse) {
 	find := func(host, protocol string) *tally {
-		return cmp.Or(ts[withProtocol(host, protocol)], ts.of(otherHosts))
+		return cmp.Or(ts[flowID{host: host, tcp: protocol == "tcp"}], ts.of(flowID{kind: toOthers}))
 	}
 	for _, r := range top.RouteCounts {
 		t := find(cmp.Or(r.Backend, r.Service), r.Route)
 		t.denied += float64(r.Denied)
-		ts.of(withProtocol(allHosts, r.Route)).endpoints.add(count{1, 1, 1}, float64(r.Denied))
+		ts.of(flowID{kind: atPolicies, tcp: r.Route == "tcp"}).endpoints.add(count{1, 1, 1}, float64(r.Denied))
 		if !t.complete {
 			t.clients.add(count{float64(r.Requests), float64(r.Errors + r.Denied), float64(r.Denied)}, 1)
 		}
@@ -319,7 +350,8 @@ func (ts tallies) addTop(top *admin.TopResponse) {
 			t.clients.denied += float64(f.Count)
 			t.status401 += float64(f.Count)
 		}
-		if f.MethodAndPath == "" && f.Cause >= failures.TLSName && f.Cause <= failures.TLSHandshake {
+		isTLSFailure := f.Cause >= failures.TLSName && f.Cause <= failures.TLSHandshake
+		if f.MethodAndPath == "" && isTLSFailure {
 			find(f.Service, "tcp").endpoints.bad += float64(f.Count)
 		}
 	}

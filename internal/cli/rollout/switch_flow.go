@@ -61,82 +61,97 @@ func (r record) usual() count {
 
 // A flow is the traffic of one client to one Service, or of all of its clients.
 type flow struct {
-	name    string
-	was, is record
-	recent  count // see [period]
-	// expected is what is.watched would be if the rates had not changed.
+	id            flowID
+	before, after record
+	recent        count // see [period]
+	// expected is what after.watched would be if the rates had not changed.
 	expected count
 	// mix is the share that a Service has if each of its clients keeps its own.
 	mix float64
 }
 
-const mayBeAllowed = "requests that were denied may now be allowed"
-
 // lostDenials reports whether requests that were denied seem to succeed now.
 func (f *flow) lostDenials() bool {
-	was := record{f.was.all.denials(), f.was.watched.denials()}.usual()
-	is := f.is.all.denials()
+	was := record{f.before.all.denials(), f.before.watched.denials()}.usual()
+	is := f.after.all.denials()
 	switch {
-	case f.is.all.good() == 0:
+	case f.after.all.good() == 0:
 		return false
-	case f.was.all.good() == 0:
-		return f.was.all.denied > 0
+	case f.before.all.good() == 0:
+		return f.before.all.denied > 0
 	case is.bad == 0:
 		// If none is recent, they have ended, unless the client hardly called then.
 		wasIdle := f.recent.total < enoughRequests && was.share()*(is.total-f.recent.total) > 1
 		return f.recent.denied > 0 || was.share() >= targetLoss || wasIdle
 	}
 	return is.share() < was.share()*(1-drift/2) && difference(was, is) > someEvidence &&
-		f.is.watched.denied <= f.expected.denied*(1-drift/2)
+		f.after.watched.denied <= f.expected.denied*(1-drift/2)
+}
+
+// novelFailures returns the requests in after, with only those as unsuccessful that
+// failed in a way that the old pods have never counted.
+func (f *flow) novelFailures(after count) count {
+	novel := count{total: after.total}
+	if f.before.all.denied == 0 {
+		novel.bad += after.denied
+	}
+	if f.before.all.bad == f.before.all.denied {
+		novel.bad += after.bad - after.denied
+	}
+	return novel
+}
+
+// beganWithSwitch reports whether the failures in after cannot have begun shortly
+// before the switch. The totals do not show when their failures happened.
+func (f *flow) beganWithSwitch(after count) bool {
+	watched := f.before.watched
+	areMostlyNovel := f.novelFailures(after).bad > after.bad/2
+	exceedWatched := after.share() > watched.share() && difference(watched, after) > someEvidence+1
+	return areMostlyNovel || exceedWatched || watched.total > 5*enoughRequests
+}
+
+// hasPaused reports whether the successful requests have paused while the others
+// go on, which also raises the share of failures.
+func (f *flow) hasPaused() bool {
+	return f.after.watched.total < f.expected.total*(1-drift) && f.after.watched.bad < f.expected.bad*(1+drift)
 }
 
 // compareOutcomes judges a flow whose requests have reached the new pods.
 func (c *trafficComparison) compareOutcomes(f *flow) finding {
-	was, is := f.was.usual(), f.is.all
-	out := finding{name: f.name, result: Warning, pending: true}
-	out.text = fmt.Sprintf("%s: %s unsuccessful before, %s after", f.name, was, is)
+	was, is := f.before.usual(), f.after.all
+	out := finding{flow: f.id, result: Warning, pending: true}
+	out.text = fmt.Sprintf("%s: %s unsuccessful before, %s after", f.id, was, is)
 	if !c.complete {
 		// The first connections to a new pod are not typical. To be safe, take the
 		// requests that are still with the old pods for successes.
-		is.total += max(f.expected.total-f.is.watched.total, 0)
+		is.total += max(f.expected.total-f.after.watched.total, 0)
 	}
 	rise := is.share() - max(was.share(), f.mix)
-	worse := rise > max(tolerance(was.share()), drift*was.share()*min(1, 2*(1-was.share()))/math.Sqrt(c.after.rounds))
-	// novel has the failures of a kind that the old pods have never counted.
-	novel := count{total: is.total}
-	if f.was.all.denied == 0 {
-		novel.bad += is.denied
-	}
-	if f.was.all.bad == f.was.all.denied {
-		novel.bad += is.bad - is.denied
-	}
-	// The totals do not show when their failures happened, so these may have begun
-	// shortly before the switch.
-	beganWithSwitch := novel.bad > is.bad/2 || f.was.watched.total > 5*enoughRequests ||
-		(is.share() > f.was.watched.share() && difference(f.was.watched, is) > someEvidence+1)
-	// A share also rises if the successful requests pause and the others go on.
-	paused := f.is.watched.total < f.expected.total*(1-drift) && f.is.watched.bad < f.expected.bad*(1+drift)
-	lostStatus := c.before.recent.get(f.name).statusMissingIn(c.after.all.get(f.name))
+	usualDrift := drift * was.share() * min(1, 2*(1-was.share())) / math.Sqrt(c.after.rounds)
+	worse := rise > max(tolerance(was.share()), usualDrift)
+	novel := f.novelFailures(is)
+	isClear := is.bad > 1 && difference(was, is) > c.threshold
+	lostStatus := c.before.recent.get(f.id).statusMissingIn(c.after.all.get(f.id))
 	switch {
 	case was.total == 0:
-		out.text = fmt.Sprintf("%s: nothing counted before, %s unsuccessful after", f.name, f.is.all)
+		out.text = fmt.Sprintf("%s: nothing counted before, %s unsuccessful after", f.id, f.after.all)
 		out.pending = is.total < enoughRequests && c.after.rounds < patientRounds
 		if !worse {
 			out.result = Passed
 		}
-	case worse && is.bad > 1 && difference(was, is) > c.threshold && beganWithSwitch && !paused:
+	case worse && isClear && f.beganWithSwitch(is) && !f.hasPaused():
 		out.result = Failed
 		out.pending = false
 	case worse && difference(was, is) > someEvidence:
 		out.text += "; it is not clear whether the switch is the cause"
-	case lostStatus != 0 && c.isComplete(f.name) && f.is.all.good() > 0:
-		out.text = fmt.Sprintf("%s: status %d occurred shortly before the switch, but in none of %.0f responses after; %s",
-			f.name, lostStatus, f.is.all.total, mayBeAllowed)
+	case lostStatus != 0 && c.isComplete(f.id) && f.after.all.good() > 0:
+		out.doubtDenials("status %d occurred shortly before the switch, but in none of %.0f responses after",
+			lostStatus, f.after.all.total)
 	case f.lostDenials():
-		out.text = fmt.Sprintf("%s: %s denied before, %s after; %s", f.name, was.denials(), f.is.all.denials(), mayBeAllowed)
-	case c.lostGRPCDenials(f.name):
-		out.text = f.name + ": Envoy seems to have denied some of its gRPC calls, but none was denied after; " + mayBeAllowed
-	case novel.bad > 2 && difference(count{total: f.was.all.total}, novel) > someEvidence:
+		out.doubtDenials("%s denied before, %s after", was.denials(), f.after.all.denials())
+	case c.lostGRPCDenials(f.id):
+		out.doubtDenials("Envoy seems to have denied some of its gRPC calls, but none was denied after")
+	case novel.bad > 2 && difference(count{total: f.before.all.total}, novel) > someEvidence:
 		out.text += fmt.Sprintf("; %.0f failed in a way that none did before", novel.bad)
 	default:
 		out.result = Passed
@@ -144,8 +159,9 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 		lossy := min(was.share()+targetLoss, 1)
 		spread := math.Sqrt(lossy * (1 - lossy) / is.total)
 		busy := is.total >= enoughRequests*c.after.rounds
-		out.pending = worse || (busy && is.bad > 0 && rise+5*spread > targetLoss) ||
-			((is.total < enoughRequests || novel.bad > 0) && c.after.rounds < patientRounds)
+		mayHideLoss := busy && is.bad > 0 && rise+5*spread > targetLoss
+		needsMoreRequests := is.total < enoughRequests || novel.bad > 0
+		out.pending = worse || mayHideLoss || (needsMoreRequests && c.after.rounds < patientRounds)
 	}
 	return out
 }

@@ -173,13 +173,13 @@ func TestReadTallies(t *testing.T) {
 		want          tallies
 	}{
 		{"Envoy without Istio's metrics", "", true, tallies{
-			cartHost:             {endpoints: count{18, 4, 0}, open: 2},
-			"db" + tcpSuffix:     {endpoints: count{5, 1, 0}},
-			allHosts:             {endpoints: count{27, 9, 9}},
-			allHosts + tcpSuffix: {endpoints: count{55, 50, 50}},
+			{host: cartHost}:              {endpoints: count{18, 4, 0}, open: 2},
+			{host: "db", tcp: true}:       {endpoints: count{5, 1, 0}},
+			{kind: atPolicies}:            {endpoints: count{27, 9, 9}},
+			{kind: atPolicies, tcp: true}: {endpoints: count{55, 50, 50}},
 		}},
 		{"Envoy", metrics, true, tallies{
-			cartHost: {
+			{host: cartHost}: {
 				clients:   count{223, 23, 4},
 				complete:  true,
 				grpc:      count{101, 1, 0},
@@ -187,11 +187,11 @@ func TestReadTallies(t *testing.T) {
 				endpoints: count{18, 4, 0},
 				open:      2,
 			},
-			cartHost + " from a/b": {clients: count{4, 4, 4}, complete: true},
-			otherHosts:             {clients: count{11, 8, 0}, complete: true},
+			{host: cartHost, client: "a/b"}: {clients: count{4, 4, 4}, complete: true},
+			{kind: toOthers}:                {clients: count{11, 8, 0}, complete: true},
 		}},
 		{"gowaypoint", metrics, false, tallies{
-			cartHost: {
+			{host: cartHost}: {
 				clients:   count{223, 23, 4},
 				complete:  true,
 				grpc:      count{101, 1, 0},
@@ -199,13 +199,13 @@ func TestReadTallies(t *testing.T) {
 				denied:    2,
 				open:      2,
 			},
-			"db" + tcpSuffix: {clients: count{4, 1, 0}, complete: true, endpoints: count{5, 1, 0}},
-			allHosts:         {endpoints: count{20, 2, 2}, complete: true},
-			"api":            {complete: true}, // the metric has its requests without a route
-			otherHosts:       {clients: count{11, 8, 0}, complete: true},
+			{host: "db", tcp: true}: {clients: count{4, 1, 0}, complete: true, endpoints: count{5, 1, 0}},
+			{kind: atPolicies}:      {endpoints: count{20, 2, 2}, complete: true},
+			{host: "api"}:           {complete: true}, // the metric has its requests without a route
+			{kind: toOthers}:        {clients: count{11, 8, 0}, complete: true},
 		}},
 		{"gowaypoint without Istio's metrics", "", false, tallies{
-			cartHost: {clients: count{20, 7, 2}, complete: true, endpoints: count{18, 4, 0}, denied: 2, open: 2},
+			{host: cartHost}: {clients: count{20, 7, 2}, complete: true, endpoints: count{18, 4, 0}, denied: 2, open: 2},
 		}},
 	} {
 		responses := map[string]string{
@@ -256,7 +256,7 @@ func TestDenialBetweenSamplesIsRecent(t *testing.T) {
 
 func TestTokenFailuresCountAsDenials(t *testing.T) {
 	want := tally{clients: count{9, 3, 3}, complete: true, status401: 3}
-	fromMetrics, fromTop := tallies{cartHost: {}}, tallies{cartHost: {}}
+	fromMetrics, fromTop := tallies{{host: cartHost}: {}}, tallies{{host: cartHost}: {}}
 	series := `istio_requests_total{destination_service="` + cartHost + `",response_code="%d"} %d` + "\n"
 	fromMetrics.addIstioMetrics(fmt.Sprintf(series+series, 200, 6, 401, 3), false)
 	var top admin.TopResponse
@@ -264,7 +264,7 @@ func TestTokenFailuresCountAsDenials(t *testing.T) {
 "failures":[{"service":"`+cartHost+`","status":401,"count":3}]}`), &top))
 	fromTop.addTop(&top)
 	for source, ts := range map[string]tallies{"Istio's metrics": fromMetrics, "/top": fromTop} {
-		if got := *ts.of(cartHost); got != want {
+		if got := *ts.of(flowID{host: cartHost}); got != want {
 			t.Errorf("%s: got %#v, want %#v", source, got, want)
 		}
 	}

@@ -58,13 +58,13 @@ func (r *routeTraffic) tallies() tallies {
 		t.grpc = t.clients
 		t.grpc.add(t.ambiguous, -1)
 	}
-	host := r.service + ".shop.svc.cluster.local"
+	id := flowID{host: r.service + ".shop.svc.cluster.local"}
 	if r.cause == failures.NoRoute {
-		host = otherHosts
+		id = flowID{kind: toOthers}
 	}
-	ts := tallies{host: t, allHosts: {endpoints: count{t.endpoints.total + t.denied, t.denied, t.denied}}}
+	ts := tallies{id: t, {kind: atPolicies}: {endpoints: count{t.endpoints.total + t.denied, t.denied, t.denied}}}
 	if r.client != "" {
-		ts[host+fromClient+r.client] = &tally{
+		ts[id.from(r.client)] = &tally{
 			clients:   t.clients,
 			complete:  true,
 			grpc:      t.grpc,
@@ -79,9 +79,9 @@ func (r *routeTraffic) tallies() tallies {
 func withoutIstioMetrics(s sample) sample {
 	strip := func(full tallies) tallies {
 		ts := tallies{}
-		for host, t := range full {
-			if !strings.Contains(host, fromClient) {
-				ts[host] = &tally{endpoints: t.endpoints, open: t.open}
+		for id, t := range full {
+			if id.client == "" {
+				ts[id] = &tally{endpoints: t.endpoints, open: t.open}
 			}
 		}
 		return ts
