@@ -3,6 +3,7 @@ package waypoint_test
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -33,6 +35,25 @@ func paddedPlugin(codeKiB int, memoryMiB uint64, version string) []byte {
 			sized([]byte("proxy_on_memory_allocate")), []byte{0, 1}),
 		section(10, []byte{2}, sized(nops), sized([]byte{0, 0x41, 8, 0x0b})),
 		section(0, sized([]byte(version))))
+}
+
+// servePlugins serves modules by their path. The function that it returns configures
+// a plugin with the module at a path.
+func servePlugins(t *testing.T, policy wasmv3.FailurePolicy, modules map[string][]byte) func(string) proto.Message {
+	registry := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if modules[r.URL.Path] == nil {
+			w.WriteHeader(http.StatusNotFound)
+		}
+		_, _ = w.Write(modules[r.URL.Path])
+	}))
+	t.Cleanup(registry.Close)
+	return func(path string) proto.Message {
+		f := wasmFilter("", &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{
+			Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{Uri: registry.URL + path}},
+		}})
+		f.Config.FailurePolicy = policy
+		return f
+	}
 }
 
 // An update that downloads, but does not fit into memory, leaves the previous version
@@ -67,18 +88,7 @@ func TestPluginUpdateThatDoesNotFitKeepsServing(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			modules := map[string][]byte{"/first": tc.first, "/update": tc.update}
-			registry := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				_, _ = w.Write(modules[r.URL.Path])
-			}))
-			defer registry.Close()
-			plugin := func(path string) proto.Message {
-				f := wasmFilter("", &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{
-					Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{Uri: registry.URL + path}},
-				}})
-				f.Config.FailurePolicy = tc.policy
-				return f
-			}
+			plugin := servePlugins(t, tc.policy, map[string][]byte{"/first": tc.first, "/update": tc.update})
 			m := startEditedMesh(t, func(m editedMesh) { m.setDiscovered(plugin("/first")) })
 			m.await("/hello", "200")
 			m.server.SetMemoryLimit(usableMemory)
@@ -99,4 +109,43 @@ func TestPluginUpdateThatDoesNotFitKeepsServing(t *testing.T) {
 			m.await("/hello", "200")
 		})
 	}
+}
+
+// A failed download retires the previous version, so a later update that cannot be
+// loaded fails closed too. The retired version keeps its memory until a restart.
+func TestPluginUpdateAfterFailedDownload(t *testing.T) {
+	plugin := servePlugins(t, wasmv3.FailurePolicy_FAIL_CLOSED, map[string][]byte{
+		"/first":   paddedPlugin(1, 30, "1"),
+		"/second":  paddedPlugin(1, 30, "2"),
+		"/invalid": []byte("\x00asm\x01\x00\x00\x00"),
+	})
+	m := startEditedMesh(t, func(m editedMesh) { m.setDiscovered(plugin("/first")) })
+	m.await("/hello", "200")
+	for _, step := range []struct{ path, detail, effect, action string }{
+		{"/missing", "failed to fetch", "a restart will not change that", "check that its module"},
+		{"/invalid", "no code section", "a restart will not change that", "Correct or revert"},
+		{"/second", "not enough memory", "a restart helps", "restarting it is enough"},
+	} {
+		m.server.SetMemoryLimit(128 << 20 * 9 / 10)
+		m.setDiscovered(plugin(step.path))
+		testutil.Eventually(t, "the report about "+step.path, func() error {
+			all := m.server.Problems().ListActiveProblems()
+			for _, p := range all {
+				if p.Kind != problems.ConfigFailsClosed || len(p.Mistakes) != 1 {
+					continue
+				}
+				got := p.Mistakes[0]
+				if strings.Contains(got.Detail, step.detail) && strings.Contains(got.Effect, step.effect) &&
+					strings.Contains(got.Action, step.action) {
+					return nil
+				}
+			}
+			return fmt.Errorf("got %+v, want %+v", all, step)
+		})
+		// The heap of the test's process would make the proxy shed requests.
+		m.server.SetMemoryLimit(0)
+		m.await("/hello", "500")
+	}
+	m.setDiscovered(plugin("/first"))
+	m.await("/hello", "200")
 }

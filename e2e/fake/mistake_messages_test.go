@@ -139,6 +139,13 @@ func mistakeCases() []mistakeCase {
 			isNew:   true,
 		},
 		{
+			name:    "script whose error quotes the word unsupported",
+			invalid: script(`h:logInfo("unsupported type) end`),
+			source:  "TrafficExtension default/teapot",
+			detail:  "unfinished string",
+			isNew:   true,
+		},
+		{
 			name:        "plugin that rejects its configuration",
 			valid:       plugin("b"),
 			validStatus: http.StatusUnauthorized,
@@ -178,7 +185,7 @@ func TestMistakeNamesItsObject(t *testing.T) {
 				if !strings.Contains(text, " "+c.source+": ") || strings.Count(text, c.detail) != 1 {
 					t.Errorf("%s does not name %s and %q exactly once", command, c.source, c.detail)
 				}
-				for _, word := range []string{"inbound", "main_internal", "~", " or HTTPRoute", "supported", "Envoy ", "action: none"} {
+				for _, word := range []string{"inbound", "main_internal", "~", " or HTTPRoute", " supported", "Envoy ", "action: none"} {
 					if strings.Contains(text, word) {
 						t.Errorf("%s says %q", command, word)
 					}

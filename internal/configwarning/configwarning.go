@@ -70,7 +70,9 @@ func IsMistake(warning string) bool {
 
 // MentionsSupport reports whether an error is about a feature that only this proxy
 // lacks. Errors word that in more ways than warnings do, such as "is only supported".
-func MentionsSupport(text string) bool { return strings.Contains(text, "supported") }
+// "Unsupported" does not count, because Go's errors for regular expressions that
+// Envoy rejects too have that word, as do many scripts that an error may quote.
+func MentionsSupport(text string) bool { return strings.Contains(text, " supported") }
 
 // IsSameAsEnvoy reports whether a warning is about a setting that has no effect in
 // Envoy either.

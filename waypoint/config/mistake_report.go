@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
@@ -21,6 +22,7 @@ const (
 	effectHeldThenSkip   = "Requests are held at their last valid configuration, but will skip the plugin after a restart"
 	effectPluginKept     = "The plugin's previous version still runs, but requests will skip the plugin after a restart"
 	effectPluginTooLarge = "The plugin's previous version still runs, and a restart frees its memory for the new one"
+	effectPluginCrowded  = "Requests get 500, and a restart helps only if an earlier version of the plugin holds the memory"
 	effectPluginSkipped  = "Requests skip the plugin, and a restart will not change that"
 	effectClusterKept    = "Requests use the last valid upstream settings, but will fail after a restart"
 	effectRouteFails     = "The route's requests get 500, and a restart will not change that"
@@ -46,7 +48,7 @@ func explain(effect string, mistakes ...problems.Mistake) (explained []problems.
 
 func remedy(m *problems.Mistake) string {
 	switch {
-	case m.Effect == effectPluginTooLarge:
+	case m.Effect == effectPluginTooLarge, m.Effect == effectPluginCrowded:
 		return "Raise the waypoint's memory limit. If it runs no other Wasm plugin, restarting it is enough."
 	case m.Unsupported:
 		return "Remove the setting, or replace it with a supported one."
@@ -108,13 +110,18 @@ func (s *compileStatus) explainFailure() []problems.Mistake {
 		return nil
 	}
 	mistakes := slices.Clone(ch.invalidRoutes)
+	lacksMemory := false
 	for _, x := range ch.invalidExtensions {
 		if !x.failsOpen() && !x.version.disabled {
 			mistakes = append(mistakes, x.mistake())
+			lacksMemory = x.needsMemoryInUse()
 		}
 	}
 	if ch.hasOtherErrors || len(mistakes) == 0 {
 		mistakes = []problems.Mistake{ch.otherMistake(s.configErr)}
+	} else if lacksMemory && len(mistakes) == 1 {
+		// After a failed download, the retired version keeps its memory.
+		return explain(effectPluginCrowded, mistakes...)
 	}
 	if ch.runtimeChain.HTTP == nil {
 		return explain(effectTrafficFails, mistakes...)
@@ -147,7 +154,11 @@ func (ch *compiledChain) explainHeldRoutes() []problems.Mistake {
 }
 
 func (x invalidExtension) mistake() problems.Mistake {
-	return extensionMistake(x.version.name, x.cause())
+	m := extensionMistake(x.version.name, x.cause())
+	if _, isMissing := errors.AsType[*filter.ModuleError](x.cause()); isMissing {
+		m.Action = "If the plugin is correct, check that its module and its pull secret are available."
+	}
+	return m
 }
 
 // staleEffect returns the effect of x, whose earlier version runs in the chain ch.

@@ -38,7 +38,8 @@ func newMistake(source string, err error) problems.Mistake {
 }
 
 // routeMistake describes err, an invalid value in the match, the action or the
-// headers of r.
+// headers of r. At a waypoint, EnvoyFilters patch only the routes that istiod adds
+// by default, so a route that names its source has the value from there.
 func routeMistake(r *route.Route, err error) problems.Mistake {
 	m := newMistake(envoyFilterSource, err)
 	m.Unsupported = false
@@ -46,7 +47,6 @@ func routeMistake(r *route.Route, err error) problems.Mistake {
 	if !ok {
 		return m
 	}
-	m.Action = "If the route does not have that value, check the EnvoyFilters that patch it."
 	if !diagnosis.IsSynthetic(converted) {
 		m.Source = converted.Kind + " " + converted.Namespace + "/" + converted.Name
 		return m
