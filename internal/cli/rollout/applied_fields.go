@@ -13,10 +13,9 @@ const lastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
 // installers, it derives such a record from managedFields, and appends it to kubectl's.
 func withAppliedFields(o jsonObject) jsonObject {
 	metadata := objectAt(o, "metadata")
-	managers, _ := metadata["managedFields"].([]any)
-	records, _ := objectAt(metadata, "annotations")[lastAppliedAnnotation].(string)
+	records := stringAt(metadata, "annotations", lastAppliedAnnotation)
 	var all []jsonObject
-	for _, m := range managers {
+	for _, m := range listAt(metadata, "managedFields") {
 		if m, ok := m.(jsonObject); ok && m["subresource"] == nil {
 			all = append(all, m)
 		}

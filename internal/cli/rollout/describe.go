@@ -30,14 +30,16 @@ func describeObjects(objects []kubeObject) string {
 	return abbreviateNames(names)
 }
 
-// abbreviateNames joins the first five names and appends the number of
-// remaining ones.
-func abbreviateNames(names []string) string {
-	const shown = 5
-	if len(names) > shown {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+func abbreviateNames(names []string) string { return abbreviate(names, 5, ", ", " and") }
+
+func abbreviateChanges(changes []string) string { return abbreviate(changes, 3, "; ", "; and") }
+
+// abbreviate joins the first items, and counts the others after conjunction.
+func abbreviate(items []string, shown int, separator, conjunction string) string {
+	if len(items) > shown {
+		return fmt.Sprintf("%s%s %d more", strings.Join(items[:shown], separator), conjunction, len(items)-shown)
 	}
-	return strings.Join(names, ", ")
+	return strings.Join(items, separator)
 }
 
 // oneLine returns a short form of err for a note or a check.

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
@@ -32,8 +31,9 @@ func (c *comparison) addExemptions() {
 	}
 }
 
-// addFix adds the fix for a request to d whose outcome changes.
-func (c *comparison) addFix(d istio.Object, from, to outcome, after *manifest.Set) {
+// addFix adds the fix for an unsafe transition.
+func (c *comparison) addFix(t *transition) {
+	d, from, to, after := t.destination, t.from, t.to, t.after
 	switch {
 	case to.waypoint == noWaypoint:
 		addOnce(&c.Fixes, "move %s to another waypoint first, or delete the policies that need one, which allows what they deny", d)

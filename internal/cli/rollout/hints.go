@@ -161,15 +161,6 @@ func (r *StatusReport) repairHint(
 	return strings.Join(append(sentences, "See the fixes with: "+f.preview), " ")
 }
 
-// abbreviateChanges joins the first changes, and counts the others.
-func abbreviateChanges(changes []string) string {
-	const shown = 3
-	if len(changes) > shown {
-		return fmt.Sprintf("%s; and %d more", strings.Join(changes[:shown], "; "), len(changes)-shown)
-	}
-	return strings.Join(changes, "; ")
-}
-
 // straysAmong returns a Service or pod for each of the destinations that belongs
 // to an account of the waypoint w, but does not use w.
 func (sn *Snapshot) straysAmong(destinations []istio.Object, w waypointRef) (found []*kubeObject) {

@@ -33,17 +33,16 @@ func (p *planner) checkCanarySupport() error {
 	return nil
 }
 
-// versionPin returns the value of [envoyfilter.PinAnnotation] that a new
-// gowaypoint waypoint needs to get the same EnvoyFilter patches as Envoy, or ""
-// if it needs none. The waypoint will serve the objects in moved.
-func (sn *Snapshot) versionPin(waypoint string, moved []*kubeObject) (pin string, notes []string, err error) {
-	gateways := []string{waypoint}
-	for _, o := range moved {
+// pinVersion adds the [envoyfilter.PinAnnotation] to annotations if gowaypoint needs
+// it to get the same EnvoyFilter patches as Envoy.
+func (p *planner) pinVersion(annotations jsonObject) error {
+	sn, gateways := p.cluster, []string{p.waypoint.name}
+	for _, o := range slices.Concat(p.services, p.pods) {
 		gateways = append(gateways, sn.effectiveWaypoint(o).name)
 	}
 	filters, err := sn.readEnvoyFilters()
 	if err != nil {
-		notes = append(notes, "not checked: EnvoyFilters that are limited to a proxyVersion ("+oneLine(err)+")")
+		p.notes = append(p.notes, "not checked: EnvoyFilters that are limited to a proxyVersion ("+oneLine(err)+")")
 	}
 	var conditions []envoyfilter.Condition
 	for _, name := range gateways {
@@ -57,23 +56,23 @@ func (sn *Snapshot) versionPin(waypoint string, moved []*kubeObject) (pin string
 		return c.Differs(sn.istio.Version, bootstrap.IstioVersion)
 	})
 	if i < 0 {
-		return "", notes, nil
+		return nil
 	}
-	if g := sn.findGateway(waypoint); g != nil {
-		pin = g.Metadata.Annotations[envoyfilter.PinAnnotation]
-	}
-	switch {
-	case strings.Contains(pin, envoyfilter.PinVariable):
-		return pin, notes, nil
-	case sn.istio.Version == "":
-		return "", nil, fmt.Errorf("EnvoyFilter %s has the proxyVersion %s, "+
+	g := sn.findGateway(p.waypoint.name)
+	isPinned := g != nil && strings.Contains(g.Metadata.Annotations[envoyfilter.PinAnnotation], envoyfilter.PinVariable)
+	if !isPinned && sn.istio.Version == "" {
+		return fmt.Errorf("EnvoyFilter %s has the proxyVersion %s, "+
 			"so gowaypoint would not get the same patches as Envoy: change the expression to match %s too",
-			conditions[i].Filter, conditions[i].Expression,
-			bootstrap.IstioVersion)
+			conditions[i].Filter, conditions[i].Expression, bootstrap.IstioVersion)
 	}
-	notes = append(notes,
-		fmt.Sprintf("the waypoint will report Istio version %s, because EnvoyFilter %s has a proxyVersion", sn.istio.Version, conditions[i].Filter))
-	return envoyfilter.Pin(pin, sn.istio.Version), notes, nil
+	if !isPinned {
+		addOnce(&p.notes, "the waypoint will report Istio version %s, because EnvoyFilter %s has a proxyVersion",
+			sn.istio.Version, conditions[i].Filter)
+	}
+	if config := stringAt(annotations, envoyfilter.PinAnnotation); !strings.Contains(config, envoyfilter.PinVariable) {
+		annotations[envoyfilter.PinAnnotation] = envoyfilter.Pin(config, sn.istio.Version)
+	}
+	return nil
 }
 
 // checkEnvoyFilterVersions checks that the replicas get the same EnvoyFilter

@@ -203,7 +203,7 @@ var serviceHost = lazyregexp.New(`([a-z][-a-z0-9]*)\.([a-z0-9][-a-z0-9]*)\.svc\b
 // calledServers returns the Services that the old waypoint of m calls itself, such
 // as authorization and rate limit servers, and a resource that makes it call each.
 func (sn *Snapshot) calledServers(m move) map[istio.Object]kubeObject {
-	providers, _ := sn.meshConfig(nil)["extensionProviders"].([]any)
+	providers := listAt(sn.meshConfig(nil), "extensionProviders")
 	servers := map[istio.Object]kubeObject{}
 	for _, o := range sn.extensionsFor(m) {
 		// An EnvoyFilter or a plugin's configuration can name a host in any field.

@@ -211,8 +211,7 @@ func waypointIn(namespace, o *kubeObject) (w waypointRef) {
 // namespaceWaypoint returns the waypoint that the namespace's label names.
 // Objects without a waypoint label inherit it.
 func (sn *Snapshot) namespaceWaypoint() waypointRef {
-	r, _ := sn.Namespace.labeledWaypoint()
-	return r
+	return sn.effectiveWaypoint(&sn.Namespace)
 }
 
 // findGateway returns the namespace's Gateway with the given name, or nil if it
@@ -224,6 +223,11 @@ func (sn *Snapshot) findGateway(name string) *kubeObject {
 		}
 	}
 	return nil
+}
+
+// hasGateway reports whether w is an existing Gateway of the namespace sn.
+func (sn *Snapshot) hasGateway(w waypointRef) bool {
+	return w.namespace == sn.namespaceName() && sn.findGateway(w.name) != nil
 }
 
 // waypointNames returns the names of the namespace's waypoint Gateways.

@@ -137,13 +137,8 @@ func (sn *Snapshot) withObjects(s objectSet) *Snapshot {
 	if namespace := s.object(sn.Namespace.key()); namespace != nil {
 		next.Namespace = *namespace
 	}
-	modeled := []*[]kubeObject{
-		&next.Pods, &next.Services, &next.entries, &next.gateways,
-		&next.policies, &next.extensionResources, &next.routing,
-	}
-	for _, list := range modeled {
-		*list = nil
-	}
+	next.Pods, next.Services, next.entries, next.gateways = nil, nil, nil, nil
+	next.policies, next.extensionResources, next.routing = nil, nil, nil
 	for _, key := range slices.Sorted(maps.Keys(s)) {
 		if stringAt(s[key], "metadata", "namespace") == sn.namespaceName() {
 			next.addObjects([]kubeObject{*s.object(key)})

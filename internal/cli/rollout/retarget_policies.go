@@ -43,7 +43,7 @@ func (sn *Snapshot) retargetPolicies(
 	}
 	for _, p := range slices.Concat(sn.policies, sn.extensionResources) {
 		targetsOld := p.namespace() == newWaypoint.namespace && slices.ContainsFunc(oldWaypoints, p.targetsGateway)
-		if !targetsOld || sn.hasEquivalentAt(&p, newWaypoint.name) {
+		if !targetsOld || sn.hasEquivalentFor(&p, "Gateway", newWaypoint.name) {
 			continue
 		}
 		refs := append(p.targetRefs(), gatewayTarget(newWaypoint.name))

@@ -81,7 +81,7 @@ func (r *StatusReport) addCheck(name string, result CheckResult, message, hint s
 // addNotChecked records that err prevented the check of what.
 func (r *StatusReport) addNotChecked(name, what string, err error) {
 	hint := "Run the command again, or check this yourself."
-	if strings.Contains(err.Error(), "missing permission") {
+	if kubectl.IsForbidden(err) || errors.Is(err, errMissingPermission) {
 		hint = "Ask a cluster admin for this permission, or to run this command."
 	}
 	r.addCheck(name, Warning, "not checked: "+what+": "+oneLine(err), hint)
@@ -124,7 +124,6 @@ func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport,
 		r.listOtherWaypoints(sn)
 	}
 	g, _ := sn.gateway(here)
-	var proxies []*proxyStatus
 	w, err := readWaypointWorkload(ctx, k, here)
 	if kubectl.IsForbidden(err) && here.namespace == sn.namespaceName() {
 		r.addNotChecked("replicas", "the waypoint's Deployment", err)
@@ -135,26 +134,25 @@ func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport,
 	} else {
 		w.defaultImage, w.defaultImageSource = sn.readDefaultImage()
 		r.checkWaypointPods(g, w)
-		proxies = readProxyStatuses(ctx, k, here.namespace, w.pods)
+		r.proxies = readProxyStatuses(ctx, k, here.namespace, w.pods)
 	}
-	r.proxies = proxies
 	eastWest := g != nil && g.Spec.GatewayClassName == eastWestClass
 	if eastWest {
-		r.checkEastWestGateway(sn, g, proxies)
+		r.checkEastWestGateway(sn, g, r.proxies)
 	} else {
 		r.checkZtunnel(ctx, k, r.checkTrafficUsesWaypoint(sn))
 	}
-	r.checkProxies(proxies)
-	r.checkGracePeriod(proxies)
+	r.checkProxies(r.proxies)
+	r.checkGracePeriod(r.proxies)
 	if !eastWest {
-		r.checkPolicies(sn, proxies)
+		r.checkPolicies(sn, r.proxies)
 	}
 	if g != nil {
 		r.checkShadowedAnnotations(g)
 		sn.readEnvoyFilters = func() (envoyfilter.Set, error) {
 			return envoyfilter.Read(ctx, k, &sn.istio, here.namespace)
 		}
-		r.checkEnvoyFilterVersions(sn, proxies, func(version string) string {
+		r.checkEnvoyFilterVersions(sn, r.proxies, func(version string) string {
 			return g.podSettings().PinCommand(k, version)
 		})
 	}

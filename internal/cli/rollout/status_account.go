@@ -111,7 +111,7 @@ func (sn *Snapshot) mustUseWaypoint(o *kubeObject, w waypointRef, m *membership)
 
 // servesRequests reports whether the pod p declares a port or has a Service.
 func (sn *Snapshot) servesRequests(p *kubeObject) bool {
-	containers, _ := lookupPath(p.decode(), "spec", "containers").([]any)
+	containers := listAt(p.decode(), "spec", "containers")
 	return slices.ContainsFunc(containers, func(c any) bool { return lookupPath(c, "ports") != nil }) ||
 		slices.ContainsFunc(sn.Services, func(s kubeObject) bool { return s.selectsPod(p) })
 }

@@ -2,14 +2,11 @@ package rollout
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
 	"strings"
-
-	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
 // This file finds configuration that istiod ignores without reporting it.
@@ -33,11 +30,7 @@ func (c *policyChecker) checkRouteParents() {
 	for _, n := range c.scope {
 		for _, o := range slices.Concat(n.routing, n.trafficRules) {
 			for _, ref := range listAt(o.spec, "parentRefs") {
-				parent := istio.Object{
-					Kind:      stringAt(ref, "kind"),
-					Namespace: cmp.Or(stringAt(ref, "namespace"), o.namespace()),
-					Name:      stringAt(ref, "name"),
-				}
+				parent := o.parent(ref)
 				home := c.cluster.in(parent.Namespace)
 				knowsServices := home != nil && home.unread[serviceKind] == nil
 				if parent.Kind == "Service" && knowsServices && c.cluster.findDestination(parent) == nil {

@@ -25,9 +25,9 @@ func (o *kubeObject) podSelector() map[string]string {
 	return nil
 }
 
-// isParent reports whether ref, a parentRef of the route o, names parent.
-func (o *kubeObject) isParent(ref any, parent istio.Object) bool {
-	return parent == istio.Object{
+// parent returns the object that ref, a parentRef of the route o, names.
+func (o *kubeObject) parent(ref any) istio.Object {
+	return istio.Object{
 		Kind:      cmp.Or(stringAt(ref, "kind"), "Gateway"),
 		Namespace: cmp.Or(stringAt(ref, "namespace"), o.namespace()),
 		Name:      stringAt(ref, "name"),
@@ -35,9 +35,7 @@ func (o *kubeObject) isParent(ref any, parent istio.Object) bool {
 }
 
 func (o *kubeObject) hasParent(parent istio.Object) bool {
-	return slices.ContainsFunc(listAt(o.spec, "parentRefs"), func(ref any) bool {
-		return o.isParent(ref, parent)
-	})
+	return slices.ContainsFunc(listAt(o.spec, "parentRefs"), func(ref any) bool { return o.parent(ref) == parent })
 }
 
 // serviceNamed returns the Service that a host name in the resource o stands for.
@@ -107,7 +105,7 @@ func (c *policyChecker) checkRoutes() {
 // route o for its parent d.
 func (c *policyChecker) checkRouteConditions(o *kubeObject, d istio.Object) {
 	for _, parent := range listAt(o.decode(), "status", "parents") {
-		if !o.isParent(lookupPath(parent, "parentRef"), d) {
+		if o.parent(lookupPath(parent, "parentRef")) != d {
 			continue
 		}
 		for _, condition := range listAt(parent, "conditions") {
