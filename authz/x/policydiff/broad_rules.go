@@ -19,12 +19,33 @@ import (
 // A BroadRule is an ALLOW rule that starts to allow some requests, and does not limit
 // their method, path or client. Other policies may still deny some of its requests.
 type BroadRule struct {
-	Rule authz.Source
-	// Matches has a phrase for each attribute without a limit, such as "any path" or
-	// "any method except DELETE".
-	Matches []string
+	Rule    authz.Source
+	Matches []UnlimitedAttribute
 	// InPart is true if Matches describes only some of the rule's from and to entries.
 	InPart bool
+}
+
+// An UnlimitedAttribute is an attribute for which a rule does not list the allowed values.
+type UnlimitedAttribute struct {
+	Name string // "method", "path" or "client"
+	// NeedsIdentity and NeedsToken are true if a client must match the wildcard "*".
+	NeedsIdentity, NeedsToken bool
+	Except                    string // the values that the rule excludes, if any
+}
+
+// String returns a phrase such as "any path" or "any method except DELETE".
+func (a UnlimitedAttribute) String() string {
+	phrase := "any " + a.Name
+	if a.NeedsIdentity {
+		phrase += " in the mesh"
+	}
+	if a.NeedsToken {
+		phrase += " with a token"
+	}
+	if a.Except != "" {
+		phrase += " except " + a.Except
+	}
+	return phrase
 }
 
 // findBroadRules returns the broad rules that allow requests of change.
@@ -128,36 +149,40 @@ func newPolicyEntry(entry *dnf.ExpandedRule) policyEntry {
 // broadestMatches returns the unlimited attributes of each of entries, except those that
 // another entry includes. It keeps them apart, because "any method" for one path and "any
 // path" for one method do not add up to "any method, any path".
-func broadestMatches(entries []dnf.ExpandedRule, tcp bool) (all [][]string) {
-	includes := func(broad, narrow []string) bool {
-		return !slices.ContainsFunc(narrow, func(phrase string) bool { return !slices.Contains(broad, phrase) })
+func broadestMatches(entries []dnf.ExpandedRule, tcp bool) (all [][]UnlimitedAttribute) {
+	includes := func(broad, narrow []UnlimitedAttribute) bool {
+		return !slices.ContainsFunc(narrow, func(a UnlimitedAttribute) bool { return !slices.Contains(broad, a) })
 	}
 	for i := range entries {
 		matches := unlimitedAttributes(&entries[i], tcp)
-		isIncluded := slices.ContainsFunc(all, func(other []string) bool { return includes(other, matches) })
-		if len(matches) > 0 && !isIncluded {
-			all = slices.DeleteFunc(all, func(other []string) bool { return includes(matches, other) })
+		isBroader := func(other []UnlimitedAttribute) bool { return includes(other, matches) }
+		if len(matches) > 0 && !slices.ContainsFunc(all, isBroader) {
+			all = slices.DeleteFunc(all, func(other []UnlimitedAttribute) bool { return includes(matches, other) })
 			all = append(all, matches)
 		}
 	}
 	return all
 }
 
-// unlimitedAttributes returns the phrases of [BroadRule.Matches] for entry.
-func unlimitedAttributes(entry *dnf.ExpandedRule, tcp bool) []string {
-	phrases := []string{describeUnlimited(entry, "client", dnf.Source, dnf.SourceIP, dnf.RemoteIP, dnf.Token, dnf.Claim)}
-	if !tcp {
-		method := describeUnlimited(entry, "method", dnf.Method)
-		path := describeUnlimited(entry, "path", dnf.Path)
-		phrases = slices.Insert(phrases, 0, method, path)
+// unlimitedAttributes returns [BroadRule.Matches] for entry.
+func unlimitedAttributes(entry *dnf.ExpandedRule, tcp bool) (all []UnlimitedAttribute) {
+	add := func(name string, kinds ...dnf.AttributeKind) {
+		if attribute, ok := findUnlimited(entry, name, kinds); ok {
+			all = append(all, attribute)
+		}
 	}
-	return slices.DeleteFunc(phrases, func(phrase string) bool { return phrase == "" })
+	if !tcp {
+		add("method", dnf.Method)
+		add("path", dnf.Path)
+	}
+	add("client", dnf.Source, dnf.SourceIP, dnf.RemoteIP, dnf.Token, dnf.Claim)
+	return all
 }
 
-// describeUnlimited returns a phrase such as "any method", or "" if entry lists the values
-// that an attribute of one of kinds must have.
-func describeUnlimited(entry *dnf.ExpandedRule, noun string, kinds ...dnf.AttributeKind) string {
-	var requirements, exceptions []string
+// findUnlimited returns false if entry lists the values that an attribute of one of kinds must have.
+func findUnlimited(entry *dnf.ExpandedRule, name string, kinds []dnf.AttributeKind) (UnlimitedAttribute, bool) {
+	a := UnlimitedAttribute{Name: name}
+	var exceptions []string
 	for _, field := range entry.Constraints {
 		kind := field.Attribute.Kind
 		if !slices.Contains(kinds, kind) {
@@ -165,9 +190,10 @@ func describeUnlimited(entry *dnf.ExpandedRule, noun string, kinds ...dnf.Attrib
 		}
 		if len(field.Values) > 0 {
 			if !slices.ContainsFunc(field.Values, func(value string) bool { return matchesAll(kind, value) }) {
-				return ""
+				return a, false
 			}
-			requirements = append(requirements, requirementOfWildcard(kind))
+			a.NeedsIdentity = a.NeedsIdentity || kind == dnf.Source
+			a.NeedsToken = a.NeedsToken || kind == dnf.Token || kind == dnf.Claim
 		}
 		if len(field.NotValues) > 0 {
 			exception := strings.Join(field.NotValues, " and ")
@@ -177,12 +203,8 @@ func describeUnlimited(entry *dnf.ExpandedRule, noun string, kinds ...dnf.Attrib
 			exceptions = append(exceptions, exception)
 		}
 	}
-	slices.Sort(requirements)
-	phrase := "any " + noun + strings.Join(slices.Compact(requirements), "")
-	if exceptions != nil {
-		phrase += " except " + strings.Join(exceptions, " and ")
-	}
-	return phrase
+	a.Except = strings.Join(exceptions, " and ")
+	return a, true
 }
 
 // matchesAll reports whether value matches all that an attribute of the given kind can be.
@@ -194,15 +216,4 @@ func matchesAll(kind dnf.AttributeKind, value string) bool {
 		return strings.HasSuffix(value, "/0")
 	}
 	return value == "*"
-}
-
-// requirementOfWildcard describes what a client must have to match "*".
-func requirementOfWildcard(kind dnf.AttributeKind) string {
-	switch kind {
-	case dnf.Source:
-		return " in the mesh"
-	case dnf.Token, dnf.Claim:
-		return " with a token"
-	}
-	return ""
 }

@@ -40,7 +40,8 @@ type possibleDetour struct {
 	accessPath
 	// description completes a sentence that ends with "requests that the policies deny".
 	description string
-	// content tells the path apart from others that have the same description.
+	// content tells the path apart from others that have the same description. Both are
+	// part of an edit's ID, so their text must not change.
 	content string
 	old     []accessPath
 	// sameMatch holds those of old whose rule has the same match.

@@ -25,8 +25,9 @@
 //     requests are tried too, unless it ran out of steps (sampler.go).
 //   - Otherwise [Incomplete] if stage 4 found an edit in any variant, even one that the
 //     user has accepted.
-//   - Otherwise [Proved]: no request to the same name and port changes its decision in a
-//     way that the report does not list.
+//   - Otherwise [Proved]: under the assumptions of package solver, the report misses no
+//     edit that changes the decision for a request to the same name and port. If it is
+//     capped, it still omits some combinations of an edited rule with others.
 //
 // # Terms
 //

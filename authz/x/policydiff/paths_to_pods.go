@@ -11,7 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
-// This file finds the new access paths that come from ports, selectors and labels.
+// This file finds the new access paths that come from ports, selectors and labels. Their
+// descriptions and contents are part of the IDs that users store; see edit_ids.go.
 
 // newPathsToPods returns the ports of Services that start to lead to a port of some pods.
 func (e *resourceEdits) newPathsToPods() (all []possibleDetour) {

@@ -15,16 +15,16 @@ import (
 // ports that clients dial.
 type servicePorts map[string][]string
 
-func newServicePorts(ports []uint16, sides ...*evaluator) servicePorts {
+func newServicePorts(evaluators ...*evaluator) servicePorts {
 	s := servicePorts{}
-	for _, ev := range sides {
+	for _, ev := range evaluators {
 		for _, plan := range ev.plans {
+			dialed := strconv.Itoa(int(plan.DestinationPort))
 			for _, path := range plan.Paths {
-				for i := range path.Proxies {
-					at, as := strconv.Itoa(int(path.Proxies[i].Port)), strconv.Itoa(int(plan.DestinationPort))
-					if len(ports) > 0 && path.Proxies[i].Target.Workload != nil &&
-						!slices.Contains(s[at], as) {
-						s[at] = append(s[at], as)
+				for _, proxy := range path.Proxies {
+					seen := strconv.Itoa(int(proxy.Port))
+					if proxy.Target.Workload != nil && !slices.Contains(s[seen], dialed) {
+						s[seen] = append(s[seen], dialed)
 					}
 				}
 			}
@@ -35,8 +35,8 @@ func newServicePorts(ports []uint16, sides ...*evaluator) servicePorts {
 
 func (s servicePorts) translate(values []string) (out []string) {
 	for _, v := range values {
-		if as := s[v]; as != nil {
-			out = append(out, as...)
+		if dialed := s[v]; dialed != nil {
+			out = append(out, dialed...)
 		} else {
 			out = append(out, v) // no Service port routes to it
 		}

@@ -22,7 +22,10 @@ func (s *sampler) sample(seeds []query.Query) (witness.PolicyRuleCoverage, error
 	for _, r := range slices.Concat(s.before.jwtRules, s.after.jwtRules) {
 		issuers = append(issuers, r.Issuer)
 	}
-	ports := newServicePorts(s.options.Ports, s.before, s.after)
+	var ports servicePorts
+	if len(s.options.Ports) > 0 {
+		ports = newServicePorts(s.before, s.after)
+	}
 	generated, err := witness.Generate(ports.translatePolicies(s.policies), witness.Options{
 		Settings:        s.settings,
 		PathOptions:     s.after.Normalization,

@@ -149,7 +149,11 @@ func describeBroadRule(rule policydiff.BroadRule, after policydiff.AuthzOutcome)
 	if rule.InPart {
 		name = "part of " + name
 	}
-	return name + " matches " + strings.Join(rule.Matches, ", ")
+	var phrases []string
+	for _, attribute := range rule.Matches {
+		phrases = append(phrases, attribute.String())
+	}
+	return name + " matches " + strings.Join(phrases, ", ")
 }
 
 // listNames joins as many of names as suit one line, or all of them with -v.
