@@ -417,7 +417,7 @@ var statusStates = []meshState{
 		name:   "skipped plugin",
 		before: unenforced,
 		exit:   1,
-		output: "Fix the plugin",
+		output: "WasmPlugin states/plugin: pluginConfig",
 		setup:  `plugin "url: 'oci://gowaypoint.invalid/ratelimit', failStrategy: FAIL_OPEN, pluginConfig: {per: x}"`,
 	},
 	{
