@@ -59,6 +59,9 @@ func servePlugins(t *testing.T, policy wasmv3.FailurePolicy, modules map[string]
 // An update that downloads, but does not fit into memory, leaves the previous version
 // running. The report suggests a restart only if a new pod could load the update.
 func TestPluginUpdateThatDoesNotFitKeepsServing(t *testing.T) {
+	if testutil.Isolate(t) { // The proxy applies its memory limit to the whole process.
+		return
+	}
 	const (
 		usableMemory = 128 << 20 * 9 / 10 // in a container of 128 MiB
 		restart      = "restart the waypoint"
@@ -114,6 +117,9 @@ func TestPluginUpdateThatDoesNotFitKeepsServing(t *testing.T) {
 // A failed download retires the previous version, so a later update that cannot be
 // loaded fails closed too. The retired version keeps its memory until a restart.
 func TestPluginUpdateAfterFailedDownload(t *testing.T) {
+	if testutil.Isolate(t) { // The proxy applies its memory limit to the whole process.
+		return
+	}
 	plugin := servePlugins(t, wasmv3.FailurePolicy_FAIL_CLOSED, map[string][]byte{
 		"/first":   paddedPlugin(1, 30, "1"),
 		"/second":  paddedPlugin(1, 30, "2"),
