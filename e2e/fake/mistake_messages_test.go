@@ -235,10 +235,11 @@ func TestDocumentedMessageAboutMistake(t *testing.T) {
 func awaitStatusOfEcho(t *testing.T, m *Mesh, want int) {
 	t.Helper()
 	testutil.Eventually(t, "the valid version to serve", func() error {
-		if status, err := m.newKeepAliveClient("sleep", "10.96.0.10:80", false).get("/"); status != want {
-			return fmt.Errorf("got %d, %v, want %d", status, err, want)
+		status, err := m.newKeepAliveClient("sleep", "10.96.0.10:80", false).get("/")
+		if err == nil && status != want {
+			return fmt.Errorf("got %d, want %d", status, want)
 		}
-		return nil
+		return err
 	})
 }
 

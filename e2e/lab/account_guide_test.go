@@ -77,7 +77,9 @@ func (mt *meshTest) testAccountGuide(ctx context.Context, t *testing.T) {
 		a.run(`policy callers "$(on Gateway waypoint), rules: [{from: [{source: {principals: [cluster.local/ns/$NS/sa/client]}}]},
 			{from: [{source: {principals: [cluster.local/ns/$NS/sa/ingress-istio]}}], to: [{operation: {methods: [GET]}}]}]"`, 0)
 		a.run(applyBlock(security)+find(security, "(kubectl label service .*)"), 0)
-		testutil.Within(a.t, 30*time.Second, func() error { return errors.Join(admitted.check(true), denied.check(false)) })
+		testutil.Within(a.t, 30*time.Second, func() error {
+			return errors.Join(admitted.check(true), denied.check(false))
+		})
 	})
 	stage("apply stops while the pods admit only the old waypoint", func(a *accountTest) {
 		a.run(find(guide, "(?m)^(waypoint apply .*)"), 2, "sa/cart-waypoint")
@@ -159,7 +161,10 @@ func (a *accountTest) ingressProbe(method string) probe {
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
-	client := &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	client := &http.Client{
+		Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
+		Timeout:   10 * time.Second,
+	}
 	return probe{method + " through the ingress gateway", func() error { return checkHello(client, method) }}
 }
 

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -154,7 +155,7 @@ func (pr *pullRequest) commitID(ref string) string {
 func (pr *pullRequest) runScript(dir, script string, env []string) bool {
 	cmd := exec.CommandContext(pr.t.Context(), "bash", "-c", script)
 	cmd.Dir = dir
-	cmd.Env = append(env,
+	cmd.Env = append(slices.Clip(env),
 		"PATH="+pr.binDir+string(filepath.ListSeparator)+os.Getenv("PATH"),
 		"HOME="+pr.t.TempDir()) // without the user's Git configuration
 	cmd.Stdout = pr.t.Output()
