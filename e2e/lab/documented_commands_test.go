@@ -49,6 +49,8 @@ var skippedDocCommands = map[string]string{
 	"waypoint status istio-eastwestgateway ":          "package multicluster runs it",
 	"kubectl annotate gateway istio-eastwestgateway ": "package multicluster runs it",
 
+	"kubectl label service cart cart-v1 ": "the tutorial has neither cart-v1 nor an ingress gateway",
+
 	"waypoint switch ":                   "testSwitchCommand runs it with a real Envoy and a local image",
 	"kubectl create clusterrolebinding ": "testSwitchCommand runs it",
 	"waypoint canary ":                   "see waypoint apply",
