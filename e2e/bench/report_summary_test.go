@@ -90,11 +90,11 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	}{
 		"good": {func([]*Sample) {}, false, nil},
 		"a ratio": {
-			func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, false,
-			[]string{"CPU per request, 396 concurrent requests: got 0.120, want ≤ 0.100"},
+			func(s []*Sample) { s[1].CPUMicrosPerReq = 20 }, false,
+			[]string{"CPU per request, 396 concurrent requests: got 0.200, want ≤ 0.170"},
 		},
-		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, true, nil},
-		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 14 }, true, []string{"0.140"}},
+		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 20 }, true, nil},
+		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 24 }, true, []string{"0.240"}},
 		"megabytes": {
 			func(s []*Sample) { s[3].Memory.WorkingSetBytes = 31e6 }, false, []string{"got 31.0 MB, want ≤ 30.0 MB"},
 		},
