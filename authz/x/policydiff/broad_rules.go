@@ -14,7 +14,7 @@ import (
 )
 
 // A rule that allows everything has the same example as one that allows only GET, and
-// it has no values to list. This file says in words what such a rule does not limit.
+// it has no values to list. This file finds the fields that such a rule does not limit.
 
 // A BroadRule is an ALLOW rule that starts to allow some requests, and does not limit
 // their method, path or client. Other policies may still deny some of its requests.

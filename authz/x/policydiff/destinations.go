@@ -48,7 +48,7 @@ type NoPoliciesError struct{ Manifests *manifest.Set }
 func (*NoPoliciesError) Error() string { return "no AuthorizationPolicy found in the input" }
 
 // listTasks returns the tasks for the selected destination, or else for all. The secondary
-// ones come last, so that they can omit what others report.
+// ones come last, so that they can omit changes that were already reported.
 func (e *edit) listTasks() ([]*task, error) {
 	names := []string{e.options.TargetName}
 	isSelected := e.options.TargetName != ""

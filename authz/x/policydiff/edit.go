@@ -59,7 +59,7 @@ func newEdit(revisions Pair[revision], o DiffOptions) (e *edit, err error) {
 
 func (e *edit) revisions() Pair[*revision] { return Pair[*revision]{&e.before, &e.after} }
 
-// prepare tells r that what only the other revision defines does not exist in r.
+// prepare marks the objects that only the other revision defines as absent from r.
 func (r *revision) prepare(other *manifest.Set, normalization *pathnorm.Options) (err error) {
 	r.AbsentGateways = other.Mesh.Gateways
 	r.Counterpart = other

@@ -6,8 +6,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// MissingFacts says what would turn a decision of DEPENDS into a definite one. It is the
-// zero value if no option would.
+// MissingFacts lists the options that would turn a decision of DEPENDS into a definite
+// one. It is the zero value if no option would.
 type MissingFacts struct {
 	// PodMode is true if the decision needs the data plane mode of the pods.
 	PodMode bool

@@ -33,8 +33,9 @@ type UncomparedEdit struct {
 	Message string
 	// OtherFiles lists further changed files to which Message applies.
 	OtherFiles []string
-	// Subject says what was edited, and Content says how. They determine the ID, so neither
-	// depends on the inputs' names. Content may hold credentials, and is not for printing.
+	// Subject identifies what was edited, and Content describes the edit. They determine
+	// the ID, so neither depends on the inputs' names. Content may hold credentials, and
+	// is not for printing.
 	Subject string
 	Content []string
 	// ID is the value that accepts the edit. It is empty if there is no Subject, because the

@@ -140,7 +140,8 @@ func (p *diffPrinter) describeSearch() (notes []string) {
 	return notes
 }
 
-// describeBroadRule says what rule matches. The report has just printed the outcome after.
+// describeBroadRule describes the requests that rule matches. The text follows the new
+// outcome, after, in the report.
 func describeBroadRule(rule policydiff.BroadRule, after policydiff.AuthzOutcome) string {
 	name := reasontext.RuleName("", rule.Rule)
 	if rule.Rule == after.DecidingRule {
