@@ -20,7 +20,11 @@ func (an *analyzer) analyzeTargetRefsPolicy() {
 		case !isSupportedTargetRef(ref):
 			an.addWarning(pitfallUnsupportedTargetKind, path+".kind", ref.GetKind(), ref.GetGroup())
 		case ref.GetNamespace() != "" && ref.GetNamespace() != an.policy.Namespace:
-			an.addWarning(pitfallCrossNamespaceTarget, path+".namespace", ref.GetNamespace(), an.policy.Namespace)
+			pitfall := pitfallCrossNamespaceTarget
+			if ref.GetKind() == "Gateway" {
+				pitfall = pitfallCrossNamespaceGateway
+			}
+			an.addWarning(pitfall, path+".namespace", ref.GetNamespace(), an.policy.Namespace)
 		case ref.GetKind() == "GatewayClass":
 			an.checkGatewayClassRef(ref, path)
 		case ref.GetKind() == "Gateway":
