@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/findingid"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -75,7 +76,7 @@ func (c *policyChecker) checkPodsAdmit(policies []kubeObject) {
 		if result := a.result(testsAddresses); result != Passed {
 			c.report.addCheck("policy", result,
 				fmt.Sprintf("pods of %s %s the waypoint's connections for port %s", d, verb, strings.Join(a.closed, ", ")),
-				"Admit the principal "+a.identity+" in the policies that select these pods.")
+				"Admit the principal "+a.identity+" in the policies that select these pods. "+findingid.EnrollmentCaution)
 		}
 	}
 }

@@ -162,9 +162,12 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 			policies: list{deny(web), gatewayPolicy("a", `"action":"DENY",`+from(web), "waypoint")}},
 		{name: "the waypoint allows only another client",
 			policies: list{deny(web), gatewayPolicy("a", from(`"namespaces":["other"]`), "waypoint")}},
-		{name: "pods deny all but the waypoint",
-			policies: list{deny(`"notPrincipals":["cluster.local/ns/shop/sa/waypoint"]`)}},
-		{name: "the same by service account", policies: list{deny(`"notServiceAccounts":["waypoint"]`)}},
+		{
+			name:     "pods deny all but the waypoint",
+			policies: list{deny(`"notPrincipals":["cluster.local/ns/shop/sa/waypoint"]`)},
+			warns:    true,
+		},
+		{name: "the same by service account", policies: list{deny(`"notServiceAccounts":["waypoint"]`)}, warns: true},
 		{name: "pods deny plaintext", policies: list{deny(`"notPrincipals":["*"]`)}},
 	} {
 		sn := twoWaypoints(t, c.policies, c.edits...)

@@ -1,0 +1,137 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// This file finds the destinations that look protected, but are open to every
+// client: their pods admit a waypoint that has no policy for them.
+
+// maxOpenDestinations is the number of names in the warning. It covers a typical
+// namespace, because the reader must act on each name and no other line has it.
+const maxOpenDestinations = 30
+
+// checkOpenDestinations warns about the destinations whose pods would deny an
+// unknown client, but which that client reaches through the waypoint. That may be
+// intended, so it is no failure.
+func (c *policyChecker) checkOpenDestinations() {
+	evaluator := &proxypath.Evaluator{Manifests: c.set}
+	var names []string
+	hasPodIPs := false
+	for _, d := range c.destinationsWithoutPolicy() {
+		isOpen, err := admitsStrangerAsWaypoint(evaluator, d)
+		if err != nil {
+			c.report.addNotChecked("policy", "whether every client can reach "+d.String(), err)
+		} else if isOpen {
+			names = append(names, d.String())
+			hasPodIPs = hasPodIPs || d.Kind == "Workload"
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	list := abbreviate(names, maxOpenDestinations, ", ", " and")
+	if err := c.waypointPoliciesErr(); err != nil {
+		c.report.addNotChecked("policy", "whether the waypoint has a policy for "+list+", whose pods admit it", err)
+		return
+	}
+	hint := "Unless that is intended, restrict the clients at the waypoint. For a Service, list them in an ALLOW policy that names it in targetRefs."
+	if hasPodIPs {
+		// On the Gateway, an ALLOW policy would add to those of the other Services.
+		hint += fmt.Sprintf(" For the IPs of a workload, add a DENY policy that targets Gateway %s. "+
+			"It also applies to every Service of that Gateway, so exempt their clients.", c.report.waypoint())
+	}
+	c.report.addCheck("policy", Warning,
+		fmt.Sprintf("the waypoint enforces no AuthorizationPolicy for %s. "+
+			"The pods restrict their clients, but admit the waypoint, so every client in the mesh gets in unless a plugin or a filter denies it.", list),
+		hint)
+}
+
+// destinationsWithoutPolicy returns the destinations for which the waypoint has no
+// policy that can deny a request.
+func (c *policyChecker) destinationsWithoutPolicy() []istio.Object {
+	hasPolicy := map[istio.Object]bool{}
+	for i := range c.set.Policies {
+		p := &c.set.Policies[i].Policy
+		if manifest.IsDryRun(p) || p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_AUDIT {
+			continue
+		}
+		for _, by := range c.enforcement(p).By {
+			if !c.isHere(by) {
+				continue
+			}
+			if by.Guards.Kind == "Gateway" {
+				return nil
+			}
+			hasPolicy[by.Guards] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(c.destinations), func(d istio.Object) bool { return hasPolicy[d] })
+}
+
+// waypointPoliciesErr returns an error if a policy for the whole waypoint may be
+// among those that could not be read.
+func (c *policyChecker) waypointPoliciesErr() error {
+	n := c.cluster.in(c.report.Namespace)
+	if n == nil {
+		return fmt.Errorf("namespace %s was not read", c.report.Namespace)
+	}
+	return cmp.Or(n.readError(policyKind), c.cluster.meshWideErr)
+}
+
+// admitsStrangerAsWaypoint reports whether, on some port or route of d, ztunnel
+// admits the waypoint but would deny an unknown client.
+func admitsStrangerAsWaypoint(evaluator *proxypath.Evaluator, d istio.Object) (bool, error) {
+	set := evaluator.Manifests
+	stranger := query.Query{IsTCPConnection: true, ClientIdentity: set.Principal(anyClient, anyClient)}
+	for _, traffic := range policydiff.TrafficTo(d, set, set) {
+		options := pathOptions(set, d, traffic.TCP)
+		ports := slices.Concat(traffic.Ports, traffic.ExtraPorts)
+		if len(ports) == 0 {
+			ports = []uint16{0} // a workload need not declare its ports
+		}
+		for _, port := range ports {
+			options.Port = port
+			paths, err := evaluator.PossibleProxyPaths(options)
+			if err != nil {
+				return false, err
+			}
+			for _, path := range paths.For(nil).Paths {
+				if isOpen, err := deniesOnlyDirectly(evaluator, path.Proxies, stranger); isOpen || err != nil {
+					return isOpen, err
+				}
+			}
+		}
+	}
+	return false, nil
+}
+
+// deniesOnlyDirectly reports whether proxies end with a ztunnel that allows q from
+// a waypoint, but would deny it from the client itself.
+func deniesOnlyDirectly(evaluator *proxypath.Evaluator, proxies []proxypath.Proxy, q query.Query) (bool, error) {
+	if len(proxies) == 0 {
+		return false, nil
+	}
+	behindWaypoint := &proxies[len(proxies)-1]
+	if behindWaypoint.Enforcer != istio.ByZtunnel || behindWaypoint.WaypointIdentity == "" {
+		return false, nil
+	}
+	result, err := evaluator.EvaluateAt(behindWaypoint, q)
+	if err != nil || isDenialByZtunnel(result) {
+		return false, err
+	}
+	direct := *behindWaypoint
+	direct.WaypointIdentity = ""
+	result, err = evaluator.EvaluateAt(&direct, q)
+	return err == nil && isDenialByZtunnel(result), err
+}
