@@ -94,6 +94,7 @@ func (s *Summary) ToLogEntry() *LogEntry {
 	}
 	e.ClientIdentity = s.ClientIdentity
 	e.IsTCPConnection = s.Protocol == "tcp"
+	e.atWaypoint = s.MetricReporter == ReporterWaypoint
 	e.atDestination = s.MetricReporter == ReporterDestination
 	e.sourceWorkload = s.SourceWorkload
 	e.waypoint = s.Waypoint

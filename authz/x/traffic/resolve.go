@@ -118,8 +118,9 @@ func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 		return o, ok
 	}
 	s := set.Service(o)
-	if e.ServiceHost == "" ||
-		(s != nil && s.Waypoint != nil && !e.HasClientIdentity(set.WaypointPrincipal(*s.Waypoint))) {
+	hasWaypoint := s != nil && s.Waypoint != nil
+	bypassed := hasWaypoint && !e.atWaypoint && !e.HasClientIdentity(set.WaypointPrincipal(*s.Waypoint))
+	if e.ServiceHost == "" || bypassed {
 		if w := e.Workload(set); w != nil {
 			return istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}, true
 		}

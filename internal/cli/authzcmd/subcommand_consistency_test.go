@@ -239,6 +239,9 @@ func (cc *subcommandConsistencyCase) checkReplaySubcommandAgrees() bool {
 	testutil.NoError(cc.t, err)
 	out, code := runForStdout(cc.t, "replay", "-o", "json", "-f", cc.meshFile,
 		cc.writeInputFile("access.log", string(log)))
+	if code == exitDenied && strings.Contains(out, "for which the input has no waypoint") {
+		return false // the line is from a waypoint, which contradicts this mesh
+	}
 	var got struct{ Allowed, Denied, Unknown int }
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
 		cc.failWithDecisionMismatch("and replay ends with %d: %s", code, out)

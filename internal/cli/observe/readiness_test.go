@@ -360,6 +360,37 @@ func TestCheck(t *testing.T) {
 	}
 }
 
+// TestCheckAsksForWaypointLabel covers manifests that lack a label which was set with kubectl.
+func TestCheckAsksForWaypointLabel(t *testing.T) {
+	const message = "requests to Service/shop/cart, for which the input has no waypoint; in the input, set the label istio.io/use-waypoint"
+	shop := strings.Replace(shopYAML, "TRAFFIC", "service", 1)
+	cart := serviceYAML("cart", httpPort) + deploymentYAML("cart")
+	unlabeled := strings.Replace(shop, ", istio.io/use-waypoint: waypoint", "", 1) + cart
+	labeledNone := strings.Replace(shop, "use-waypoint: waypoint", "use-waypoint: none", 1) + cart
+	byPods := dryRun(onPods + fromProxy)
+	atBoth := byPods + strings.Replace(dryRun(onCart+fromFront), "try", "clients", 1)
+	for _, c := range []struct {
+		name, input  string
+		want         Status
+		wantsMessage bool
+	}{
+		{"the pods admit the waypoint", unlabeled + byPods, CannotTell, true},
+		{"the pods deny the waypoint", unlabeled + dryRun(onPods+fromFront), NotYet, true},
+		{"no Namespace or Gateway", cart + byPods, CannotTell, true},
+		{"the waypoint has a policy too", unlabeled + atBoth, Ready, false},
+		{"labeled none", labeledNone + byPods, Ready, false},
+	} {
+		set := testutil.Must(manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(c.input)}}, manifest.Options{}))
+		history := newHistory(t, "", "scrape", "http", "ztunnel", "pod-opened")
+		r, err := Check(history, Options{Manifests: set, StableFor: 5 * time.Minute})
+		testutil.NoError(t, err)
+		got := formatMessages(r)
+		if !strings.Contains(got, "Service/shop/cart: "+string(c.want)) || strings.Contains(got, message) != c.wantsMessage {
+			t.Errorf("%s: want %s, and a request for the label = %t, got:\n%s", c.name, c.want, c.wantsMessage, got)
+		}
+	}
+}
+
 func TestNamespaces(t *testing.T) {
 	web := strings.ReplaceAll(serviceYAML("web", httpPort), "shop", "web")
 	for input, want := range map[string]string{
