@@ -126,22 +126,33 @@ type reportedChanges struct {
 
 // add records the changes of t and returns them, without the repeats if omitRepeats is true.
 func (r *reportedChanges) add(t *task, changes []DecisionChange, omitRepeats bool) []DecisionChange {
-	changes = slices.DeleteFunc(changes, func(c DecisionChange) bool {
-		isRepeat := r.outcomes[c.outcomes()] || (t.otherPods && r.outcomes[c.cause()])
-		for _, v := range c.Values {
-			for _, value := range v.Values {
-				key := namedValue{changeType: v.ChangeType, field: v.Field, value: value}
-				isRepeat = isRepeat && r.values[key]
-				r.values[key] = true
-			}
+	kept := changes[:0]
+	for _, c := range changes {
+		hasNewValue := r.addValues(c.Values)
+		hasKnownOutcomes := r.outcomes[c.outcomes()] || (t.otherPods && r.outcomes[c.cause()])
+		isRepeat := hasKnownOutcomes && !hasNewValue
+		if !omitRepeats || !isRepeat {
+			kept = append(kept, c)
 		}
-		return omitRepeats && isRepeat
-	})
-	for i := range changes {
-		r.outcomes[changes[i].outcomes()] = true
-		r.outcomes[changes[i].cause()] = true
 	}
-	return changes
+	// The outcomes are recorded last, because changes of one task do not repeat each other.
+	for i := range kept {
+		r.outcomes[kept[i].outcomes()] = true
+		r.outcomes[kept[i].cause()] = true
+	}
+	return kept
+}
+
+// addValues records the edited values, and reports whether any of them is new.
+func (r *reportedChanges) addValues(edited []EditedValues) (hasNew bool) {
+	for _, v := range edited {
+		for _, value := range v.Values {
+			key := namedValue{changeType: v.ChangeType, field: v.Field, value: value}
+			hasNew = hasNew || !r.values[key]
+			r.values[key] = true
+		}
+	}
+	return hasNew
 }
 
 // cause returns the outcomes of c without the proxies that decide. It is equal for

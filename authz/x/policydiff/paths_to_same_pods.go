@@ -23,15 +23,8 @@ func (r *samePodSearch) find(p *routedPath) (all []routedPath) {
 		return nil
 	}
 	own := p.group(r.resourceEdits.oldName)
-	kinds := []bool{p.isOpaque}
-	// An opaque route is taken to match any request. Beside established HTTP routes, that
-	// would make each new path look like a detour around it.
-	if p.isOpaque || len(r.groups[own]) == 0 {
-		kinds = append(kinds, !p.isOpaque)
-	}
 	for _, to := range r.equivalentTargets(p) {
-		for _, isOpaque := range kinds {
-			group := pathGroup{backend: to.service, isOpaque: isOpaque}
+		for _, group := range r.comparableGroups(own, to.service) {
 			if group == own {
 				continue
 			}
@@ -45,6 +38,27 @@ func (r *samePodSearch) find(p *routedPath) (all []routedPath) {
 		}
 	}
 	return all
+}
+
+// comparableGroups returns the groups of old paths to backend with which a new path
+// of the group own is compared. A backend has one group for HTTP routes, and one for
+// opaque routes, such as a TCPRoute, which are assumed to match any request.
+//
+// For example, a TCPRoute leads to cart, and an edit adds an HTTPRoute for /admin.
+// If that is the first HTTP route to cart, it is compared with the TCPRoute, because
+// it may avoid the policies of that route's gateway. If cart already had an HTTP
+// route, it is compared only with HTTP routes. Otherwise, each new HTTP route would
+// look like a detour around the TCPRoute.
+func (r *samePodSearch) comparableGroups(own pathGroup, backend istio.Object) []pathGroup {
+	httpRoutes := pathGroup{backend: backend}
+	opaqueRoutes := pathGroup{backend: backend, isOpaque: true}
+	switch {
+	case own.isOpaque:
+		return []pathGroup{opaqueRoutes, httpRoutes}
+	case len(r.groups[own]) == 0:
+		return []pathGroup{httpRoutes, opaqueRoutes}
+	}
+	return []pathGroup{httpRoutes}
 }
 
 // A serviceTarget is a targetPort of a Service, as it is written. The port is empty if it

@@ -6,11 +6,24 @@ import (
 	"strings"
 )
 
+// This file prepares live objects for the policy tools, which apply files over them.
+// A field that a file lacks is removed only if the tool that installs the file has
+// set it before. The policy tools therefore need a record of what each tool has set.
+
+// lastAppliedAnnotation holds the record of client-side "kubectl apply".
 const lastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
 
 // withAppliedFields returns the live object o in the form of [manifest.Options.Cluster].
-// Only client-side apply records what it applied. For Helm, server-side apply and other
-// installers, it derives such a record from managedFields, and appends it to kubectl's.
+//
+// Package manifest reads records only from [lastAppliedAnnotation], as a sequence of
+// JSON documents. Helm, server-side apply and other installers write none, so theirs
+// are derived from managedFields and follow kubectl's. For example, if kubectl has
+// applied a Service and Helm has set its label "team", the annotation becomes:
+//
+//	{"kind":"Service","metadata":{...},"spec":{...}}
+//	{"metadata":{"labels":{"team":"shop"}}}
+//
+// Only kubectl's record has a kind. The result is never sent to the cluster.
 func withAppliedFields(o jsonObject) jsonObject {
 	metadata := objectAt(o, "metadata")
 	records := stringAt(metadata, "annotations", lastAppliedAnnotation)
@@ -40,11 +53,21 @@ func withAppliedFields(o jsonObject) jsonObject {
 func isInstaller(entry jsonObject) bool {
 	name, _ := entry["manager"].(string)
 	switch {
-	case entry["operation"] == "Apply" || strings.HasPrefix(name, "helm"):
+	case entry["operation"] == "Apply":
+		// With server-side apply, the API server removes such fields for any tool.
 		return true
-	case strings.HasPrefix(name, "kube") || name == "istioctl" || name == "argocd-controller":
+	case strings.HasPrefix(name, "helm"):
+		// Helm and Flux's helm-controller keep their records in Secrets.
+		return true
+	case strings.HasPrefix(name, "kube") || name == "istioctl":
+		// Commands such as "kubectl label" and Kubernetes' controllers have no files,
+		// and client-side "kubectl apply" keeps its own record.
+		return false
+	case name == "argocd-controller":
+		// Without server-side apply, Argo CD writes kubectl's record.
 		return false
 	}
+	// Any other tool is taken for an installer if it has written the spec.
 	return objectAt(entry, "fieldsV1", "f:spec") != nil
 }
 

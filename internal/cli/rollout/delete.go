@@ -125,11 +125,11 @@ func (sn *Snapshot) detachFromWaypointSteps(
 ) (steps []KubectlStep, fallback waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := o.labeledWaypoint(); own == deleted {
-		labels[useWaypointLabel] = sn.labelBeforeRollout(o)
+		sn.restoreWaypointLabel(labels, o)
 		removeIfSet(labels, o.Metadata.Labels, waypointNamespaceLabel) // it referred to the deleted waypoint
 		if _, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 			annotations[previousWaypointAnnotation] = nil
-			if old, ok := labels[useWaypointLabel].(string); ok && old != "none" {
+			if old, ok := sn.labelBeforeRollout(o); ok && old != "none" {
 				fallback = waypointRef{o.namespace(), old}
 			}
 		}

@@ -35,7 +35,7 @@ func (sn *Snapshot) podLabelSteps(
 		removeIfSet(labels, p.Metadata.Labels, waypointNamespaceLabel)
 		switch {
 		case waypoint == "":
-			labels[useWaypointLabel] = sn.labelBeforeRollout(p)
+			sn.restoreWaypointLabel(labels, p)
 			if kept {
 				meta["annotations"] = jsonObject{previousWaypointAnnotation: nil}
 			}

@@ -59,8 +59,10 @@ func (h *handover) addService(
 		prepare(fallback)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
+		labels := jsonObject{canaryLabel: newWaypoint.name}
+		sn.restoreWaypointLabel(labels, s)
 		record(&h.shiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
-			"labels":      jsonObject{useWaypointLabel: sn.labelBeforeRollout(s), canaryLabel: newWaypoint.name},
+			"labels":      labels,
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
 	case own != newWaypoint && (hasCanary || percent != 0):

@@ -145,16 +145,21 @@ func TestUnusableKeyErrors(t *testing.T) {
 func TestCachedTokenSizeIncludesHeadersAndMetadata(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	token := w.sign(t, "HS256", `{"iss":"me","list":["abc",1]}`)
+	// Each JSON value has a fixed overhead, in addition to its text.
+	const (
+		payloadOverhead = 5 * valueOverheadBytes // the object, iss, list and its two elements
+		headerOverhead  = 3 * valueOverheadBytes // the object, alg and kid
+	)
 	for fields, more := range map[string]int{
 		``: 0,
 		`,"claim_to_headers":[{"header_name":"x-iss","claim_name":"iss"}]`: len("x-iss" + "me"),
-		`,"payload_in_metadata":"p"`:                                       5*160 + len("iss"+"me"+"list"+"abc"),
-		`,"header_in_metadata":"h"`:                                        3*160 + len("alg"+"HS256"+"kid"+"HS256"),
+		`,"payload_in_metadata":"p"`:                                       payloadOverhead + len("iss"+"me"+"list"+"abc"),
+		`,"header_in_metadata":"h"`:                                        headerOverhead + len("alg"+"HS256"+"kid"+"HS256"),
 	} {
 		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", fields), "").(*httpFilter)
 		checkFilterOutcome(t, f, bearerHeader(token), "")
 		kept := f.caches.tokenCache.get(f.soleJWTProvider.id, token)
-		if want := 512 + len(token) + more; kept == nil || kept.sizeBytes != want {
+		if want := tokenOverheadBytes + len(token) + more; kept == nil || kept.sizeBytes != want {
 			t.Fatalf("%s: %+v, want the size %d", fields, kept, want)
 		}
 		checkFilterOutcome(t, f, bearerHeader(token), "")
