@@ -31,10 +31,15 @@ type UnlimitedAttribute struct {
 	// NeedsIdentity and NeedsToken are true if a client must match the wildcard "*".
 	NeedsIdentity, NeedsToken bool
 	Except                    string // the values that the rule excludes, if any
+	// OfWaypoint is true for the client of a rule that sees only the waypoint.
+	OfWaypoint bool
 }
 
 // String returns a phrase such as "any path" or "any method except DELETE".
 func (a UnlimitedAttribute) String() string {
+	if a.OfWaypoint {
+		return "any client of the waypoint"
+	}
 	phrase := "any " + a.Name
 	if a.NeedsIdentity {
 		phrase += " in the mesh"
@@ -48,11 +53,12 @@ func (a UnlimitedAttribute) String() string {
 	return phrase
 }
 
-// findBroadRules returns the broad rules that allow requests of change.
-func (c *comparison) findBroadRules(change *DecisionChange) (all []BroadRule) {
+// describeAllowingRules sets change.BroadRules and change.RuleLists.
+func (c *comparison) describeAllowingRules(change *DecisionChange) {
 	if change.Bypass || change.ChangeInPermissiveness() < 0 {
-		return nil
+		return
 	}
+	tcp := change.ExampleRequest.IsTCPConnection
 	// A DENY policy or another identity may have kept requests from the unedited entries.
 	onlyEdited := change.Before.DecidingRule.IsZero()
 	for _, rule := range c.newlyAllowingRules(change) {
@@ -61,14 +67,20 @@ func (c *comparison) findBroadRules(change *DecisionChange) (all []BroadRule) {
 		if edited := c.withoutOldEntries(entries); onlyEdited && len(edited) > 0 {
 			described = edited
 		}
-		for _, matches := range broadestMatches(described, change.ExampleRequest.IsTCPConnection) {
-			isNarrower := func(entry dnf.ExpandedRule) bool {
-				return !slices.Equal(unlimitedAttributes(&entry, change.ExampleRequest.IsTCPConnection), matches)
-			}
-			all = append(all, BroadRule{Rule: rule, Matches: matches, InPart: slices.ContainsFunc(entries, isNarrower)})
+		waypointClients := c.after.clientsThroughWaypoint(rule, entries, change.sampleRequests)
+		describe := func(entry *dnf.ExpandedRule) []UnlimitedAttribute {
+			return unlimitedAttributes(entry, tcp, waypointClients)
+		}
+		for _, matches := range broadestMatches(described, describe) {
+			isNarrower := func(entry dnf.ExpandedRule) bool { return !slices.Equal(describe(&entry), matches) }
+			broad := BroadRule{Rule: rule, Matches: matches, InPart: slices.ContainsFunc(entries, isNarrower)}
+			change.BroadRules = append(change.BroadRules, broad)
+		}
+		if !tcp {
+			change.addRuleList(rule, "methods", listedValues(described, dnf.Method))
+			change.addRuleList(rule, "paths", listedValues(described, dnf.Path))
 		}
 	}
-	return all
 }
 
 // newlyAllowingRules returns the rules that allow requests of change only after the edit.
@@ -149,12 +161,14 @@ func newPolicyEntry(entry *dnf.ExpandedRule) policyEntry {
 // broadestMatches returns the unlimited attributes of each of entries, except those that
 // another entry includes. It keeps them apart, because "any method" for one path and "any
 // path" for one method do not add up to "any method, any path".
-func broadestMatches(entries []dnf.ExpandedRule, tcp bool) (all [][]UnlimitedAttribute) {
+func broadestMatches(
+	entries []dnf.ExpandedRule, describe func(*dnf.ExpandedRule) []UnlimitedAttribute,
+) (all [][]UnlimitedAttribute) {
 	includes := func(broad, narrow []UnlimitedAttribute) bool {
 		return !slices.ContainsFunc(narrow, func(a UnlimitedAttribute) bool { return !slices.Contains(broad, a) })
 	}
 	for i := range entries {
-		matches := unlimitedAttributes(&entries[i], tcp)
+		matches := describe(&entries[i])
 		isBroader := func(other []UnlimitedAttribute) bool { return includes(other, matches) }
 		if len(matches) > 0 && !slices.ContainsFunc(all, isBroader) {
 			all = slices.DeleteFunc(all, func(other []UnlimitedAttribute) bool { return includes(matches, other) })
@@ -164,8 +178,11 @@ func broadestMatches(entries []dnf.ExpandedRule, tcp bool) (all [][]UnlimitedAtt
 	return all
 }
 
-// unlimitedAttributes returns [BroadRule.Matches] for entry.
-func unlimitedAttributes(entry *dnf.ExpandedRule, tcp bool) (all []UnlimitedAttribute) {
+// unlimitedAttributes returns [BroadRule.Matches] for entry. If waypointClients is not
+// nil, it replaces the clients that entry names.
+func unlimitedAttributes(
+	entry *dnf.ExpandedRule, tcp bool, waypointClients *UnlimitedAttribute,
+) (all []UnlimitedAttribute) {
 	add := func(name string, kinds ...dnf.AttributeKind) {
 		if attribute, ok := findUnlimited(entry, name, kinds); ok {
 			all = append(all, attribute)
@@ -175,9 +192,15 @@ func unlimitedAttributes(entry *dnf.ExpandedRule, tcp bool) (all []UnlimitedAttr
 		add("method", dnf.Method)
 		add("path", dnf.Path)
 	}
-	add("client", dnf.Source, dnf.SourceIP, dnf.RemoteIP, dnf.Token, dnf.Claim)
+	if waypointClients != nil {
+		return append(all, *waypointClients)
+	}
+	add("client", clientKinds...)
 	return all
 }
+
+// clientKinds are the attributes that identify a client.
+var clientKinds = []dnf.AttributeKind{dnf.Source, dnf.SourceIP, dnf.RemoteIP, dnf.Token, dnf.Claim}
 
 // findUnlimited returns false if entry lists the values that an attribute of one of kinds must have.
 func findUnlimited(entry *dnf.ExpandedRule, name string, kinds []dnf.AttributeKind) (UnlimitedAttribute, bool) {

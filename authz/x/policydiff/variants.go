@@ -141,7 +141,8 @@ func (r *DiffReport) hasSameResult(other *DiffReport) bool {
 	}
 	isSameChange := func(a, b DecisionChange) bool {
 		return a.outcomes() == b.outcomes() && slices.Equal(a.CheckCommandArgs, b.CheckCommandArgs) &&
-			reflect.DeepEqual(a.Values, b.Values) && reflect.DeepEqual(a.BroadRules, b.BroadRules)
+			reflect.DeepEqual(a.Values, b.Values) && reflect.DeepEqual(a.BroadRules, b.BroadRules) &&
+			reflect.DeepEqual(a.RuleLists, b.RuleLists)
 	}
 	isSameDifference := func(a, b *Difference) bool {
 		return slices.Equal(a.Destinations, b.Destinations) && a.Removed == b.Removed &&

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
@@ -143,10 +144,7 @@ func (p *diffPrinter) describeSearch() (notes []string) {
 // describeBroadRule describes the requests that rule matches. The text follows the new
 // outcome, after, in the report.
 func describeBroadRule(rule policydiff.BroadRule, after policydiff.AuthzOutcome) string {
-	name := reasontext.RuleName("", rule.Rule)
-	if rule.Rule == after.DecidingRule {
-		name = "this rule"
-	}
+	name := nameRule(rule.Rule, after)
 	if rule.InPart {
 		name = "part of " + name
 	}
@@ -155,6 +153,33 @@ func describeBroadRule(rule policydiff.BroadRule, after policydiff.AuthzOutcome)
 		phrases = append(phrases, attribute.String())
 	}
 	return name + " matches " + strings.Join(phrases, ", ")
+}
+
+// describeRuleList returns an introduction, such as "this rule lists methods", and the
+// abbreviated values of list. The text follows the new outcome, after, in the report.
+func describeRuleList(list policydiff.RuleList, after policydiff.AuthzOutcome) (introduction, values string) {
+	all := list.Values
+	if list.Field == "methods" && len(all) > maxListedItems {
+		// The methods that only read matter least to a reviewer, so they are cut first.
+		var writing, reading []string
+		for _, method := range all {
+			if slices.Contains([]string{"GET", "HEAD", "OPTIONS", "TRACE"}, method) {
+				reading = append(reading, method)
+			} else {
+				writing = append(writing, method)
+			}
+		}
+		all = slices.Concat(writing, reading)
+	}
+	return nameRule(list.Rule, after) + " lists " + list.Field, abbreviate(all)
+}
+
+// nameRule returns the name of rule for a text that follows the outcome after.
+func nameRule(rule authz.Source, after policydiff.AuthzOutcome) string {
+	if rule == after.DecidingRule {
+		return "this rule"
+	}
+	return reasontext.RuleName("", rule)
 }
 
 // listNames joins as many of names as suit one line, or all of them with -v.

@@ -28,6 +28,14 @@ func TestDiffSaysWhatRuleDoesNotLimit(t *testing.T) {
 	sso := ssoPolicyYAML("cart") + operatorYAML("extensionProviders: [{name: sso, envoyExtAuthzHttp: {service: sso.auth, port: 80}}]")
 	atPods := func(rules string) string { return policyYAML("pods", cartSelector+", rules: ["+rules+"]") }
 	const fromWaypoint = "{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}"
+	const anyClient = everything + ", any client of the waypoint"
+	strictPods := atPods(fromWaypoint)
+	onlyFront := allow("{" + front + "}")
+	denyOthers := policyYAML("others", cartTargetRef+", action: DENY, rules: [{from: [{source: {notNamespaces: [web]}}]}]")
+	dryRun := func(policy string) string {
+		return strings.Replace(policy, "labels: {}", "annotations: {istio.io/dry-run: 'true'}", 1)
+	}
+	exceptOld := atPods("{from: [{source: {notNamespaces: [old]}}]}")
 
 	tests := []struct {
 		name, before, after, flags string
@@ -104,6 +112,20 @@ func TestDiffSaysWhatRuleDoesNotLimit(t *testing.T) {
 			atPods(fromWaypoint) + frontTo("methods: [GET], paths: [/]"), "",
 			[]string{"shop/pods rules[0] matches any method, any path"},
 		},
+		{"the last ALLOW policy is deleted", strictPods + onlyFront, strictPods, "", []string{anyClient}},
+		{"it becomes a dry run", strictPods + onlyFront, strictPods + dryRun(onlyFront), "", []string{anyClient}},
+		{"the same for TCP", strictPods + onlyFront, strictPods, " --tcp", []string{"this rule matches any client of the waypoint"}},
+		{"the waypoint denies a path", strictPods + denyAdmin + onlyFront, strictPods + denyAdmin, "", []string{anyClient}},
+		{"the waypoint denies clients", strictPods + denyOthers + onlyFront, strictPods + denyOthers, "", []string{anyClient}},
+		{"it denies them in a dry run", strictPods + denyOthers, strictPods + dryRun(denyOthers), "", []string{anyClient}},
+		{"the waypoint has a provider", strictPods + sso + onlyFront, strictPods + sso, "", []string{anyClient}},
+		{"the pods cannot exclude clients", exceptOld + onlyFront, exceptOld, "", []string{anyClient}},
+		{"the pods admit everybody", atPods("{}") + onlyFront, atPods("{}"), "", []string{everything + ", any client"}},
+		{
+			"the waypoint's rule admits everybody", atPods("") + allow("{}"), strictPods + allow("{}"), "",
+			[]string{"shop/pods rules[0] matches any method, any path, any client of the waypoint"},
+		},
+		{"no waypoint", atPods(""), strictPods, " --waypoint none", []string{everything}},
 	}
 	inText := regexp.MustCompile(`(?m)^    (.* matches any .*)$`)
 	inMarkdown := regexp.MustCompile(`<br>\*\*(.*?)\*\*`)
@@ -124,6 +146,43 @@ func TestDiffSaysWhatRuleDoesNotLimit(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestDiffShowsMethodsAndPathsOfRule verifies that a reviewer can see whether a new client
+// may write, although the example shows only one method and path.
+func TestDiffShowsMethodsAndPathsOfRule(t *testing.T) {
+	policy := func(clients string, operations ...string) string {
+		return shopYAML() + policyYAML("cart", cartTargetRef+", rules: [{from: [{source: {namespaces: ["+clients+"]}}], "+
+			"to: [{operation: {"+strings.Join(operations, "}}, {operation: {")+"}}]}]")
+	}
+	addClient := func(operations ...string) map[string]string {
+		return map[string]string{"a.yaml": policy("web", operations...), "b.yaml": policy("web, jobs", operations...)}
+	}
+	edit := func(before, after string) map[string]string {
+		return map[string]string{"a.yaml": policy("web", before), "b.yaml": policy("web", after)}
+	}
+	const markdown = diffFiles + " -o markdown"
+	writes := addClient("methods: [GET, POST, PUT, DELETE], paths: ['/api/*']")
+	entries := addClient("methods: [GET], paths: [/a]", "methods: [DELETE], paths: [/admin]", "methods: [GET], paths: [/b]")
+	runCommandCases(t, []commandCase{
+		{"methods", writes, diffFiles, exitDenied, "    this rule lists methods: GET, POST, PUT, DELETE\n    added namespaces: jobs\n"},
+		{"in Markdown", writes, markdown, exitDenied, "<br>this rule lists methods: `GET, POST, PUT, DELETE` |"},
+		{"one of each", addClient("methods: [GET], paths: [/a]"), diffFiles, exitDenied, "!lists"},
+		{"several entries", entries, diffFiles, exitDenied, "lists methods: GET, DELETE\n    this rule lists paths: /a, /admin, /b\n"},
+		{"wildcard", addClient("paths: [/a, '*']"), diffFiles, exitDenied, "!lists"},
+		{"long list", addClient("paths: [/a, /b, /c, /d, /e, /f, /g]"), diffFiles, exitDenied, "paths: /a, /b, /c, /d, /e and 2 more\n"},
+		{
+			"methods that write come first", addClient("methods: [GET, HEAD, OPTIONS, POST, PUT, PATCH, DELETE]"), diffFiles,
+			exitDenied, "methods: POST, PUT, PATCH, DELETE, GET and 2 more\n",
+		},
+		{"markup in a path", addClient("paths: [/a, '/`@b|c']"), markdown, exitDenied, "lists paths: `` /a, /`@b\\|c `` |"},
+		{
+			"new path", edit("methods: [GET, PUT], paths: [/a]", "methods: [GET, PUT], paths: [/a, /b]"), diffFiles,
+			exitDenied, "this rule lists methods: GET, PUT\n",
+		},
+		{"all values are new", edit("methods: [GET]", "methods: [POST, PUT]"), diffFiles, exitDenied, "!lists"},
+		{"lost access", edit("methods: [GET, POST, PUT]", "methods: [GET, POST]"), diffFiles, exitDenied, "!lists"},
+	})
 }
 
 func TestDiffListsValuesBelowTheirOwnRule(t *testing.T) {
