@@ -277,7 +277,7 @@ func (r *recordingBackend) serve(c net.Conn) {
 		raw := wire.recorded[from:wire.bytesConsumed(buffered)]
 		text := fmt.Sprintf("%s %s for %s, body %q", req.Method, req.RequestURI, req.Host, body)
 		cut := err != nil
-		for _, name := range []string{"Expect", "Upgrade", "Te", "Trailer", "X-Seen"} {
+		for _, name := range []string{"Connection", "Expect", "Upgrade", "Te", "Trailer", "X-Seen"} {
 			if v := req.Header.Values(name); len(v) > 0 {
 				text += fmt.Sprintf(", %s %q", strings.ToLower(name), strings.Join(v, "|"))
 			}

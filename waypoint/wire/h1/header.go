@@ -90,6 +90,24 @@ func hasToken(list, name string) bool {
 	return false
 }
 
+// upgradeConnectionValue returns the Connection header to send with an upgrade
+// request or a 101 response that arrived with the given one.
+//
+// Some WebSocket implementations compare the value exactly, so it is forwarded
+// unchanged, as in Envoy. The exception is a value that lists other headers, with
+// which a client could make the next hop remove those that the proxy has added.
+// That value, like a missing one, is replaced with the spelling that browsers use.
+func upgradeConnectionValue(received string) string {
+	const standard = "Upgrade"
+	for part := range strings.SplitSeq(received, ",") {
+		option := strings.Trim(part, " \t")
+		if !strings.EqualFold(option, "upgrade") && !strings.EqualFold(option, "keep-alive") {
+			return standard
+		}
+	}
+	return received
+}
+
 // maxConnectionOptions is the number of entries in a Connection header at which
 // a request is rejected, as in Envoy.
 const maxConnectionOptions = 10

@@ -251,7 +251,7 @@ func TestRequestWireFormat(t *testing.T) {
 		{
 			name: "upgrade",
 			head: message.Head{Method: "GET", Path: "/", Authority: "a", Upgrade: "websocket"},
-			want: "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n",
+			want: "GET / HTTP/1.1\r\nhost: a\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\r\n",
 		},
 		{
 			name: "a head that asks for a 100 does not wait",
@@ -265,7 +265,7 @@ func TestRequestWireFormat(t *testing.T) {
 		},
 		{name: "extended CONNECT",
 			head: message.Head{Method: "CONNECT", Path: "/", Authority: "a", Upgrade: "websocket"},
-			want: "GET / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n"},
+			want: "GET / HTTP/1.1\r\nhost: a\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\r\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			wire := &memConn{}
@@ -429,5 +429,20 @@ func TestInformationalResponses(t *testing.T) {
 	}
 	if !sc.FinishRequest() {
 		t.Error("FinishRequest() after 100 Continue = false, want the connection kept")
+	}
+}
+
+func TestUpgradeConnectionValue(t *testing.T) {
+	for received, want := range map[string]string{
+		"Upgrade":             "Upgrade",
+		"upgrade":             "upgrade",
+		"keep-alive, Upgrade": "keep-alive, Upgrade",
+		"":                    "Upgrade", // from HTTP/2
+		"upgrade, x-user":     "Upgrade",
+		"close, upgrade":      "Upgrade",
+	} {
+		if got := upgradeConnectionValue(received); got != want {
+			t.Errorf("upgradeConnectionValue(%q) = %q, want %q", received, got, want)
+		}
 	}
 }

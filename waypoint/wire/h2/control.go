@@ -53,6 +53,7 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 			return err
 		}
 	}
+	c.writer.hasPeerSettings = true
 	if !c.writer.queueControlFrameLocked(c.controlQueueLimit(), func(b []byte) []byte {
 		return appendFrameHeader(b, 0, frameSettings, flagAck, 0)
 	}) {

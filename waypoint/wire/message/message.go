@@ -47,9 +47,9 @@ type Head struct {
 	Upgrade string
 	Status  int
 
-	// ConnectionHeader is the Connection header of an HTTP/1.1 upgrade request,
-	// so that filters and routes can match it. It is empty for all other
-	// messages.
+	// ConnectionHeader is the Connection header of an HTTP/1.1 upgrade request
+	// or 101 response, so that it can be forwarded, and so that filters and routes
+	// can match it. It is empty for all other messages.
 	ConnectionHeader string
 
 	// Chunked reports that a response arrived with Transfer-Encoding: chunked.
