@@ -53,9 +53,11 @@ type Options struct {
 type pluginManager struct {
 	Options
 	// moduleFetchesBySource holds the fetches by source and pull secret.
-	// loadedModules holds the successful ones by source alone.
+	// loadedModules holds the successful ones by source alone, and invalidModules
+	// holds each source's moduleLoadState.lastInvalid.
 	moduleFetchesBySource filter.WeakMap[string, moduleLoadState]
 	loadedModules         filter.WeakMap[string, moduleLoadState]
+	invalidModules        filter.WeakMap[string, atomic.Pointer[loadResult]]
 	modulesByContent      filter.WeakMap[[sha256.Size]byte, module]
 	sharedData            crossPluginStore
 	customMetrics         metricRegistry
