@@ -136,6 +136,8 @@ func (mt *meshTest) testAccounts(ctx context.Context, t *testing.T) {
 		"tightened":      (*accountTest).tightenedService,
 		"held":           (*accountTest).heldService,
 		"held-move":      (*accountTest).heldServiceStays,
+		"held-envoy":     (*accountTest).envoyWithRejectedListener,
+		"admitted":       (*accountTest).podsAdmitWaypoint,
 	} {
 		t.Run(namespace, func(t *testing.T) { test(mt.newAccountTest(ctx, t, namespace)) })
 	}
@@ -286,6 +288,61 @@ func (a *accountTest) heldServiceStays() {
 	a.await("cart", unenforced)
 	a.run("w canary 0% --service-account cart --yes --force", 0)
 	a.await("cart", "500 500")
+}
+
+// envoyWithRejectedListener tries to move a Service from and to an Envoy that has
+// rejected a route. Once the route is reverted or corrected, the Service can move.
+func (a *accountTest) envoyWithRejectedListener() {
+	const unsafe = "unsafe: waypoint held-envoy/waypoint runs Envoy, which has rejected"
+	// rejections waits until Envoy has the given number of rejected listeners.
+	const functions = discountFunctions + `
+rejections() {
+	for i in $(seq 30); do
+		dump=$(k exec deploy/waypoint -- pilot-agent request GET config_dump?resource=dynamic_listeners)
+		[ "$(grep -c '"error_state"' <<<"$dump")" = $1 ] && return
+		sleep 1
+	done
+	return 1
+}
+`
+	image, err := EnvoyImage(a.ctx)
+	testutil.NoError(a.t, err)
+	defer a.PodRunner.AddImage(a.defaultProxyImage, image)()
+	a.run(functions+"IMAGE="+a.defaultProxyImage+" enroll; app web; expose web; discount half; w status --wait 1m", 0, "runs Envoy")
+	a.await("cart", unenforced)
+
+	a.run(functions+"discount 50%; rejections 1", 0)
+	out := a.run("own cart", 2, unsafe, "waypoint preflight waypoint -n held-envoy")
+	_, preflight, _ := strings.Cut(out, "this command names: ")
+	preflight, _, _ = strings.Cut(preflight, "\n")
+	a.run(preflight, 1, "x-discount")
+	a.run("own cart --canary 10%", 2, unsafe)
+	a.await("cart", unenforced)
+
+	a.run(functions+"discount half; rejections 0; own web; discount 50%; rejections 1", 0)
+	a.run("w canary 0% --service-account web --yes", 2, unsafe)
+	a.run("w delete web-waypoint --yes", 2, unsafe)
+	a.await("web", unenforced)
+	a.await("cart", unenforced)
+
+	a.run(functions+"discount 50%%; rejections 0; w canary 0% --service-account web --yes", 0)
+	a.await("web", unenforced)
+	a.await("cart", unenforced)
+}
+
+// podsAdmitWaypoint follows the hint of status for pods that deny their first waypoint.
+func (a *accountTest) podsAdmitWaypoint() {
+	const warning = "warn the waypoint enforces no AuthorizationPolicy for Service admitted/cart."
+	a.run(`pods ALLOW "principals: [cluster.local/ns/web/sa/front]"; enroll`, 0)
+	a.run("w status", 1, "Admit the principal cluster.local/ns/admitted/sa/waypoint", "first copy their policies' rules")
+	a.run(`pods ALLOW "principals: [cluster.local/ns/web/sa/front, cluster.local/ns/$NS/sa/waypoint]"`, 0)
+	a.await("cart", unenforced)
+	a.run("w status --wait 30s", 0, warning)
+	a.run(`policy callers "$(on Service cart), rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]}]"`, 0)
+	a.await("cart", "403 403")
+	if out := a.run("w status --wait 30s", 0); strings.Contains(out, warning) {
+		a.t.Error("status still warns after the Service has got a policy")
+	}
 }
 
 func (a *accountTest) onlyAccounts() {

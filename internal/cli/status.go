@@ -57,8 +57,9 @@ These checks cover every namespace that uses the waypoint:
                  configuration, the pods admit the waypoint, a canary or a moved
                  Service has the policies of its other waypoint, required tokens
                  are verified, the waypoint hides no client that the pods deny,
-                 no rule with HTTP attributes closes a TCP port, and no
-                 EnvoyFilter is skipped because of its match`,
+                 it has a policy for pods that restrict their clients (only a
+                 warning), no rule with HTTP attributes closes a TCP port, and
+                 no EnvoyFilter is skipped because of its match`,
 		Example: `  waypoint status cart-waypoint -n shop
   waypoint status -n shop --wait 2m
   waypoint status -A

@@ -30,11 +30,15 @@ const (
 {"kind":"Pod","apiVersion":"v1","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"},"annotations":{"ambient.istio.io/redirection":"enabled"}},"spec":{"nodeName":"n1","serviceAccountName":"cart","containers":[{"name":"a"}]},"status":{"phase":"Running"}}`
 	cartServiceJSON = `{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop"},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]},"status":{"conditions":[{"type":"istio.io/WaypointBound","status":"True","message":"attached to waypoint shop/waypoint"}]}}`
 
-	workloadCall = "deployments,pods -n shop -l " + gatewayNameLabel + "=waypoint"
-	ztunnelCall  = "in (ztunnel,istio-cni)"
-	listenerCall = "config_dump?resource=dynamic_listeners&mask=active_state"
-	cartHost     = "cart.shop.svc.cluster.local"
+	workloadCall  = "deployments,pods -n shop -l " + gatewayNameLabel + "=waypoint"
+	ztunnelCall   = "in (ztunnel,istio-cni)"
+	listenerCall  = "config_dump?resource=dynamic_listeners&mask=active_state"
+	rejectionCall = "config_dump?resource=dynamic_listeners&mask=error_state.details"
+	cartHost      = "cart.shop.svc.cluster.local"
 )
+
+// noRejection is Envoy's response to rejectionCall if it has accepted its listener.
+const noRejection = `{"configs":[{"@type":"type.googleapis.com/envoy.admin.v3.ListenersConfigDump.DynamicListener"}]}`
 
 // A fakeCluster is a healthy namespace shop, as kubectl shows it.
 type fakeCluster struct {
@@ -69,6 +73,7 @@ func (c *fakeCluster) kubectl(t *testing.T) (_ kubectl.Command, log string) {
 		"server_info":          `{"version":"0/0.1.0/Clean/RELEASE/go1.27"}`,
 		"certs":                `{"certificates":[{"cert_chain":[{"expiration_time":"2999-01-01T00:00:00Z"}]}]}`,
 		listenerCall:           `{}`,
+		rejectionCall:          noRejection,
 		"clusters?format=json": `{"cluster_statuses":[{"name":"inbound-vip|80|http|` + cartHost + `"}]}`,
 		"stats/prometheus?filter=istio_requests_total":               "",
 		"stats/prometheus?filter=" + url.QueryEscape(trafficMetrics): `istio_requests_total{a="b"} 3`,

@@ -24,19 +24,63 @@ type holdCheck struct {
 	proxies map[waypointRef][]*proxyStatus // those that are ready
 }
 
-// addEndedHolds adds to e the configuration that is lost when steps restart a
-// waypoint or make the given moves. If isRollback is true, the steps may replace
-// pods that fail already.
-func (sn *Snapshot) addEndedHolds(e *Effects, steps []KubectlStep, moves []move, isRollback bool) {
-	c := holdCheck{Effects: e, cluster: sn, proxies: map[waypointRef][]*proxyStatus{}}
+// newHoldCheck returns a check that adds its findings to e.
+func (sn *Snapshot) newHoldCheck(e *Effects) *holdCheck {
+	return &holdCheck{Effects: e, cluster: sn, proxies: map[waypointRef][]*proxyStatus{}}
+}
+
+// checkRestarts reports the configuration that is lost when steps restart a
+// waypoint. If isRollback is true, the steps may replace pods that fail already.
+func (c *holdCheck) checkRestarts(steps []KubectlStep, isRollback bool) {
 	for i := range steps {
 		if steps[i].restartsWaypoint() {
 			c.checkRestart(&steps[i], isRollback)
 		}
 	}
+}
+
+// checkRollout checks the steps of apply, canary or delete, which make the given
+// moves. Unlike switch, these commands do not run preflight on an Envoy.
+func (c *holdCheck) checkRollout(steps []KubectlStep, moves []move) {
+	c.checkRestarts(steps, false)
+	for i := range steps {
+		if steps[i].restartsWaypoint() {
+			c.checkEnvoy(waypointRef{steps[i].target.namespace(), steps[i].target.Metadata.Name})
+		}
+	}
 	for _, m := range moves {
-		if m.from != (waypointRef{}) {
+		if m.from != noWaypoint {
 			c.checkMove(m)
+			c.checkEnvoy(m.from)
+		}
+		// The primary waypoint never lost the Service, so a canary can be rolled back.
+		if m.to != noWaypoint && m.to != c.primaryWaypoint(m.destination) {
+			c.checkEnvoy(m.to)
+		}
+	}
+}
+
+// primaryWaypoint returns the waypoint that the label of the Service or
+// ServiceEntry d names today, regardless of any canary.
+func (c *holdCheck) primaryWaypoint(d istio.Object) waypointRef {
+	o := c.cluster.findDestination(d)
+	if o == nil {
+		return noWaypoint
+	}
+	return c.cluster.in(d.Namespace).effectiveWaypoint(o)
+}
+
+// checkEnvoy reports the waypoint w if it runs an Envoy that has rejected its
+// listener. That listener has all Services, so one mistake holds every one of them.
+func (c *holdCheck) checkEnvoy(w waypointRef) {
+	for _, p := range c.readyProxies(w) {
+		if p.rejectionErr != nil {
+			addOnce(&c.NotChecked, "whether Envoy in pod %s has rejected its configuration: %s", p.pod, oneLine(p.rejectionErr))
+		} else if p.hasRejectedListener {
+			addOnce(&c.Unsafe, "waypoint %s runs Envoy, which has rejected its latest configuration and holds an earlier one. "+
+				"It cannot add a Service or take one back, and new pods would lack that configuration", w)
+			addOnce(&c.Fixes, "Correct the mistake that this command names: %s",
+				c.cluster.kubectl.WaypointCommandLine("preflight", w.name, "-n", w.namespace))
 		}
 	}
 }

@@ -152,3 +152,111 @@ func TestHeldServiceDoesNotMove(t *testing.T) {
 		})
 	}
 }
+
+const (
+	// rejection is Envoy's response to rejectionCall if it has rejected a listener.
+	rejection        = `{"configs":[{},{"error_state":{"details":"Incorrect configuration: 50%"}}]}`
+	envoyHasRejected = "waypoint shop/waypoint runs Envoy, which has rejected its latest configuration"
+)
+
+func TestEnvoyThatRejectedItsListenerKeepsItsServices(t *testing.T) {
+	t.Parallel()
+	const unread = "whether Envoy in pod w-0 has rejected its configuration"
+	apply := func(waypoint, image string) func(*Snapshot) ([]KubectlStep, []string, error) {
+		return func(sn *Snapshot) ([]KubectlStep, []string, error) {
+			return Apply(sn, DedicatedWaypointOptions{
+				ServiceAccount: "cart",
+				WaypointName:   waypoint,
+				TrafficType:    "service",
+				TrafficPercent: 100,
+				Image:          image,
+			})
+		}
+	}
+	plans := []struct {
+		name, waypoint, cartLabels string
+		steps                      func(*Snapshot) ([]KubectlStep, []string, error)
+	}{
+		{"move away", "cart-waypoint", "", apply("cart-waypoint", "a/ours")},
+		{"restart", "waypoint", "", apply("waypoint", "a/next")},
+		{"move back", "waypoint", "istio.io/use-waypoint: none", func(sn *Snapshot) ([]KubectlStep, []string, error) {
+			return []KubectlStep{labelStep(&sn.Services[0], jsonObject{useWaypointLabel: nil})}, nil, nil
+		}},
+	}
+	// The Gateway names an image, as it does for an Envoy that is pinned to a version.
+	envoy := func(dump string) fakeCluster {
+		return fakeCluster{edits: []string{"go1.27", "BoringSSL", noRejection, dump}}
+	}
+	forbidden := envoy(rejection)
+	forbidden.forbidden = []string{rejectionCall}
+	for _, c := range []struct {
+		name               string
+		cluster            fakeCluster
+		unsafe, notChecked string
+	}{
+		{name: "rejected", cluster: envoy(rejection), unsafe: envoyHasRejected},
+		{name: "accepted", cluster: envoy(noRejection)},
+		{name: "gowaypoint", cluster: fakeCluster{edits: []string{noRejection, rejection}}},
+		{name: "dump is forbidden", cluster: forbidden, notChecked: unread},
+		{name: "dump is truncated", cluster: envoy(rejection[:30]), notChecked: unread},
+	} {
+		for _, plan := range plans {
+			t.Run(c.name+"/"+plan.name, func(t *testing.T) {
+				t.Parallel()
+				cluster := c.cluster
+				cluster.cartLabels = plan.cartLabels
+				k, _ := cluster.kubectl(t)
+				sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
+				testutil.NoError(t, err)
+				steps, _, err := plan.steps(sn)
+				testutil.NoError(t, err)
+				e := sn.Effects(k, plan.waypoint, steps)
+				expectLine(t, "unsafe", e.Unsafe, c.unsafe)
+				expectLine(t, "not checked", e.NotChecked, c.notChecked)
+				if c.unsafe != "" {
+					expectLine(t, "fixes", e.Fixes, "preflight waypoint -n shop")
+				}
+			})
+		}
+	}
+}
+
+func TestCanaryBesideEnvoyThatRejectedItsListener(t *testing.T) {
+	t.Parallel()
+	const (
+		cart    = `"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop"`
+		atTenth = cart + `,"labels":{"` + canaryLabel + `":"cart-waypoint"},"annotations":{"` + canaryWeightAnnotation + `":"10"}`
+		moved   = cart + `,"labels":{"istio.io/use-waypoint":"cart-waypoint"}`
+	)
+	gateway := objectJSON(gatewayAPI, "Gateway", "cart-waypoint", `"gatewayClassName":"istio-waypoint"`)
+	for _, c := range []struct {
+		name, service string
+		percent       int
+		unsafe        string
+	}{
+		{"10% to 0%", atTenth, 0, ""},
+		{"10% to 5%", atTenth, 5, ""},
+		{"10% to 100%", atTenth, 100, envoyHasRejected},
+		{"100% to 50%", moved, 50, envoyHasRejected},
+		{"100% to 0%", moved, 0, envoyHasRejected},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			cluster := fakeCluster{
+				objects: []string{gateway},
+				edits:   []string{"go1.27", "BoringSSL", noRejection, rejection, cart, c.service},
+			}
+			k, _ := cluster.kubectl(t)
+			sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
+			testutil.NoError(t, err)
+			steps, _, err := PlanCanaryTrafficShift(sn, DedicatedWaypointOptions{
+				ServiceAccount: "cart",
+				WaypointName:   "cart-waypoint",
+				TrafficType:    "service",
+				TrafficPercent: c.percent,
+			})
+			testutil.NoError(t, err)
+			expectLine(t, "unsafe", sn.Effects(k, "cart-waypoint", steps).Unsafe, c.unsafe)
+		})
+	}
+}
