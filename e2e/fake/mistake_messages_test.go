@@ -18,6 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // manifestOf returns a YAML document. id is NAMESPACE/NAME.
@@ -34,13 +35,16 @@ type mistakeCase struct {
 	valid       string
 	validStatus int
 	invalid     string
-	// unvalidatedRegex replaces the regular expression of the VirtualService
-	// default/sale. Istio's webhook would reject it, but a cluster may lack that.
-	unvalidatedRegex string
+	// unvalidatedEdit changes the first rule of the VirtualService default/sale.
+	// Istio's webhook would reject the result, but a cluster may lack that.
+	unvalidatedEdit func(*networking.HTTPRoute)
 	// source must start the message, and detail must occur exactly once.
 	source, detail string
 	// isNew is true if no earlier version can serve.
 	isNew bool
+	// isAccepted is true if Envoy accepts the value too. The edit then takes effect
+	// without it, and status has a warning for each replica.
+	isAccepted bool
 	// needsModule is true if preflight, which runs no plugin, cannot see the mistake.
 	needsModule bool
 }
@@ -59,6 +63,10 @@ func mistakeCases() []mistakeCase {
 	virtualService := func(id, rule string) string {
 		return manifestOf("networking.istio.io/v1", "VirtualService", id,
 			`hosts: [echo.default.svc.cluster.local], http: [{`+rule+`, `+toEcho+`}]`)
+	}
+	action := func(rule string) string {
+		return manifestOf("networking.istio.io/v1", "VirtualService", "default/sale",
+			`hosts: [echo.default.svc.cluster.local], http: [{match: [{uri: {prefix: /old}}], `+rule+`}, {`+toEcho+`}]`)
 	}
 	script := func(end string) string {
 		return manifestOf("extensions.istio.io/v1alpha1", "TrafficExtension", "default/teapot",
@@ -89,11 +97,47 @@ func mistakeCases() []mistakeCase {
 			detail:  header,
 		},
 		{
-			name:             "regular expression in a VirtualService",
-			invalid:          virtualService("default/sale", `name: shop.cart.0, match: [{uri: {regex: "/a"}}]`),
-			unvalidatedRegex: "/((",
-			source:           "VirtualService default/sale",
-			detail:           regex,
+			name:    "regular expression in a VirtualService",
+			invalid: virtualService("default/sale", `name: shop.cart.0, match: [{uri: {regex: "/a"}}]`),
+			unvalidatedEdit: func(r *networking.HTTPRoute) {
+				r.GetMatch()[0].GetUri().MatchType = &networking.StringMatch_Regex{Regex: "/(("}
+			},
+			source: "VirtualService default/sale",
+			detail: regex,
+		},
+		{
+			name:       "rewrite with a group that does not exist",
+			invalid:    action(`rewrite: {uriRegexRewrite: {match: "^/old/(.*)", rewrite: '/\2'}}, ` + toEcho),
+			source:     "VirtualService default/sale",
+			detail:     `/\2`,
+			isAccepted: true,
+		},
+		{
+			name:    "rewrite with a line break",
+			invalid: action(`rewrite: {uri: "/new\n"}, ` + toEcho),
+			source:  "VirtualService default/sale",
+			detail:  `"/new\n"`,
+		},
+		{
+			name:    "redirect code",
+			invalid: action(`redirect: {uri: /new, redirectCode: 304}`),
+			source:  "VirtualService default/sale",
+			detail:  "redirectCode must be 301, 302, 303, 307 or 308, but is 304",
+		},
+		{
+			name:    "redirect with a line break",
+			invalid: action(`redirect: {authority: "shop.example\n"}`),
+			source:  "VirtualService default/sale",
+			detail:  `"shop.example\n"`,
+		},
+		{
+			name:    "status of a direct response",
+			invalid: action(`directResponse: {status: 200}`),
+			unvalidatedEdit: func(r *networking.HTTPRoute) {
+				r.GetDirectResponse().Status = 600
+			},
+			source: "VirtualService default/sale",
+			detail: "but is 600",
 		},
 		{
 			name:    "header in a GRPCRoute",
@@ -169,21 +213,20 @@ func TestMistakeNamesItsObject(t *testing.T) {
 				awaitStatusOfEcho(t, m, c.validStatus)
 			}
 			applyUntilCleanup(t, m, c.invalid)
-			if c.unvalidatedRegex != "" {
+			if c.unvalidatedEdit != nil {
 				store := m.Istiod.discoveryServer.Store()
 				edited := store.Get(gvk.VirtualService, "sale", "default").DeepCopy()
-				uri := edited.Spec.(*networking.VirtualService).GetHttp()[0].GetMatch()[0].GetUri()
-				uri.MatchType = &networking.StringMatch_Regex{Regex: c.unvalidatedRegex}
+				c.unvalidatedEdit(edited.Spec.(*networking.VirtualService).GetHttp()[0])
 				_, err := store.Update(edited)
 				testutil.NoError(t, err)
 			}
 			awaitMistake(t, m)
 			k := kubectlForWaypoint(t, adminAddr, c.invalid)
-			checkMessage := func(command, text string) {
+			checkMessage := func(command, text string, times int) {
 				t.Helper()
 				t.Logf("%s:\n%s", command, text)
-				if !strings.Contains(text, " "+c.source+": ") || strings.Count(text, c.detail) != 1 {
-					t.Errorf("%s does not name %s and %q exactly once", command, c.source, c.detail)
+				if !strings.Contains(text, " "+c.source+": ") || strings.Count(text, c.detail) != times {
+					t.Errorf("%s does not name %s and %q exactly %d time(s)", command, c.source, c.detail, times)
 				}
 				for _, word := range []string{"inbound", "main_internal", "~", " or HTTPRoute", " supported", "Envoy ", "action: none"} {
 					if strings.Contains(text, word) {
@@ -191,13 +234,22 @@ func TestMistakeNamesItsObject(t *testing.T) {
 					}
 				}
 			}
-			checkMessage("status", statusOfConfiguration(t, k))
+			status := statusOfConfiguration(t, k)
+			if c.isAccepted {
+				checkMessage("status", status, 2)
+			} else {
+				checkMessage("status", status, 1)
+			}
+			if isWarning := strings.HasPrefix(status, "warn"); isWarning != c.isAccepted {
+				t.Errorf("status only warns: %t, want %t", isWarning, c.isAccepted)
+			}
+			wantHeld := !c.isNew && !c.isAccepted
 
 			state, err := rollout.ReadNamespace(t.Context(), k, installation.Options{Namespace: "default"})
 			testutil.NoError(t, err)
 			plan := state.PlanSwitch("waypoint", "registry.example/next", false)
-			if !c.isNew {
-				checkMessage("switch", "unsafe: "+strings.Join(plan.Unsafe, "\n")+"\nto fix: "+strings.Join(plan.Fixes, "\n"))
+			if wantHeld {
+				checkMessage("switch", "unsafe: "+strings.Join(plan.Unsafe, "\n")+"\nto fix: "+strings.Join(plan.Fixes, "\n"), 1)
 			} else if len(plan.Unsafe) > 0 {
 				t.Errorf("switch stops although nothing is held: %q", plan.Unsafe)
 			}
@@ -205,9 +257,9 @@ func TestMistakeNamesItsObject(t *testing.T) {
 			if !c.needsModule {
 				report, err := preflight.CheckCluster(t.Context(), preflight.ClusterOptions{Kubectl: k, Namespace: "default"})
 				testutil.NoError(t, err)
-				checkMessage("preflight", report.Text())
-				if isHeld := strings.Contains(report.Text(), "still uses the last valid"); isHeld == c.isNew {
-					t.Errorf("preflight says that requests are held: %t, want %t", isHeld, !c.isNew)
+				checkMessage("preflight", report.Text(), 1)
+				if isHeld := strings.Contains(report.Text(), "still uses the last valid"); isHeld != wantHeld {
+					t.Errorf("preflight says that requests are held: %t, want %t", isHeld, wantHeld)
 				}
 			}
 		})
@@ -256,7 +308,7 @@ func awaitMistake(t *testing.T, m *Mesh) {
 	t.Helper()
 	testutil.WaitFor(t, "the proxy to report a mistake", func() bool {
 		for _, p := range m.Waypoint.Problems().ListActiveProblems() {
-			if len(p.Mistakes) > 0 {
+			if len(p.Mistakes) > 0 || p.Kind == problems.ConfigPartlySupported {
 				return m.Waypoint.ConfigSettled()
 			}
 		}
@@ -305,6 +357,8 @@ case "$*" in
 *gateway-name*) items '%[3]s' ;;
 *" httproutes.gateway.networking.k8s.io -n default"*) items '%s' ;;
 *" grpcroutes.gateway.networking.k8s.io -n default"*) items '%s' ;;
+*" virtualservices.networking.istio.io/sale -n default"*) printf '%%s' '%s' ;;
 *) items ;;
-esac`, adminAddr, gateway, pods, strings.Join(routes["HTTPRoute"], ","), strings.Join(routes["GRPCRoute"], ",")))
+esac`, adminAddr, gateway, pods, strings.Join(routes["HTTPRoute"], ","), strings.Join(routes["GRPCRoute"], ","),
+		strings.Join(routes["VirtualService"], ",")))
 }

@@ -41,6 +41,14 @@ const (
 	FilterDisabled = ": disabled" // ends the warning
 )
 
+// RewriteSkipped ends the warning for an invalid substitution, which Envoy accepts
+// and skips too.
+const RewriteSkipped = "; the rewrite is skipped"
+
+// InvalidRedirectCode is the error for a VirtualService's route that has no action.
+// istiod omits the whole redirect, so only a client of Kubernetes can see the code.
+const InvalidRedirectCode = "redirectCode must be 301, 302, 303, 307 or 308"
+
 // RestartFreesMemory ends the reason for a plugin update that does not fit into
 // memory beside the running version. Unlike other holds, a restart can end this one.
 const RestartFreesMemory = "alternatively, restart the waypoint to free the running version's memory, " +

@@ -39,7 +39,7 @@ const (
 	NoDestination    // Service, port or subset does not exist
 	NoEndpoints      // the Service has no ready pod
 	EmptySubset      // the subset has no ready pod
-	EndpointsEjected // outlier detection ejected all endpoints
+	EndpointsEjected // every endpoint is not ready, or outlier detection has ejected it
 	Dropped          // dropped on purpose (drop_overload)
 	CircuitBreaker   // a connection pool limit was reached
 
@@ -148,7 +148,7 @@ var descriptionByFailureCause = [NumCauses]string{
 	NoDestination:        "the route refers to a service, port or subset that does not exist",
 	NoEndpoints:          "the Service has no ready pods",
 	EmptySubset:          "the subset has no ready pods",
-	EndpointsEjected:     "all endpoints are ejected or unhealthy",
+	EndpointsEjected:     "no endpoint is ready and healthy",
 	Dropped:              "requests are dropped by configuration",
 	CircuitBreaker:       "a connection pool limit was reached",
 	NameNotFound:         "the endpoint's DNS name does not resolve",

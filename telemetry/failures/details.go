@@ -39,6 +39,9 @@ type Failure struct {
 	// Endpoints is the number of endpoints in the service or subset. It is set
 	// only for causes to which it is relevant.
 	Endpoints int `json:"endpoints,omitempty"`
+	// OutlierDetection reports whether the service or subset has outlier
+	// detection. It is set only for [EndpointsEjected].
+	OutlierDetection bool `json:"outlier_detection,omitempty"`
 	// Limit is the time limit that was exceeded, and Most is the count limit
 	// that was reached. Setting names the configuration field that sets the
 	// limit.

@@ -51,3 +51,14 @@ func exampleFailures() map[Cause]*Failure {
 	}
 	return all
 }
+
+// TestUnreadySubsetIsNamed covers a canary whose pods are not ready, while the rest of
+// the Service still responds.
+func TestUnreadySubsetIsNamed(t *testing.T) {
+	f := Failure{Cause: EndpointsEjected, Subset: "v2", Endpoints: 1}
+	f.Service.Object = Object{"Service", "cart", "shop"}
+	const want = "subset v2 of Service cart.shop has no healthy endpoints: each endpoint (1 in total) is not ready or is shutting down"
+	if got := f.Reason(); got != want {
+		t.Errorf("Reason() = %q, want %q", got, want)
+	}
+}

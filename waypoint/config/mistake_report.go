@@ -3,13 +3,17 @@ package config
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 )
 
 // This file lists the mistakes behind each [UnappliedResource], and says what they
@@ -24,6 +28,7 @@ const (
 	effectPluginTooLarge = "The plugin's previous version still runs, and a restart frees its memory for the new one"
 	effectPluginCrowded  = "Requests get 500, and a restart helps only if an earlier version of the plugin holds the memory"
 	effectPluginSkipped  = "Requests skip the plugin, and a restart will not change that"
+	effectRewriteSkipped = "The route's requests are handled without the rewrite, and a restart will not change that"
 	effectClusterKept    = "Requests use the last valid upstream settings, but will fail after a restart"
 	effectRouteFails     = "The route's requests get 500, and a restart will not change that"
 	effectRequestsFail   = "Requests get 500, and a restart will not change that"
@@ -174,12 +179,31 @@ func (x invalidExtension) staleEffect(ch *compiledChain) string {
 	return effectPluginKept
 }
 
-// explainSkippedPlugin returns the mistake behind n, if that is a note about a
-// plugin that ch skips.
+// explainSkippedPlugin returns the mistake behind n, a note about a plugin that
+// ch skips.
 func (ch *compiledChain) explainSkippedPlugin(n *Note) problems.Mistake {
 	for _, x := range ch.invalidExtensions {
-		if n.SkippedPlugin != "" && strings.Contains(n.SkippedPlugin, x.cause().Error()) {
+		if strings.Contains(n.SkippedPlugin, x.cause().Error()) {
 			return explain(effectPluginSkipped, x.mistake())[0]
+		}
+	}
+	return problems.Mistake{}
+}
+
+// explainSkippedRewrite returns the mistake behind a warning from compiling rc, if
+// that is about an invalid rewrite.
+func explainSkippedRewrite(rc *routev3.RouteConfiguration, warning string) problems.Mistake {
+	detail, isSkipped := strings.CutSuffix(warning, configwarning.RewriteSkipped)
+	if !isSkipped {
+		return problems.Mistake{}
+	}
+	for i, host := range rc.GetVirtualHosts() {
+		for j, r := range host.GetRoutes() {
+			path := fmt.Sprintf("virtual_hosts[%d].routes[%d].", i, j)
+			if inRoute, ok := strings.CutPrefix(detail, path); ok {
+				invalid := &route.Route{Name: r.GetName(), Metadata: r.GetMetadata()}
+				return explain(effectRewriteSkipped, routeMistake(invalid, errors.New(inRoute)))[0]
+			}
 		}
 	}
 	return problems.Mistake{}

@@ -20,7 +20,8 @@ type Note struct {
 	// is not harmless, because the plugin may deny requests. It is Text without the
 	// plugin's place in the filter chain.
 	SkippedPlugin string `json:"-"`
-	// Mistake explains SkippedPlugin, if the plugin is an HTTP filter.
+	// Mistake explains a rewrite that is skipped, or SkippedPlugin if the plugin is
+	// an HTTP filter.
 	Mistake problems.Mistake `json:"-"`
 	// IsRepeated is true if [Report.Unapplied] has the same error.
 	IsRepeated bool `json:"-"`

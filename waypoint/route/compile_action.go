@@ -163,8 +163,8 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 	if !ok {
 		// Envoy accepts this configuration, and RE2 then replaces nothing.
 		c.warnIgnoredField(path+".substitution",
-			fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped",
-				m.GetSubstitution()))
+			fmt.Sprintf("%#q is malformed or refers to a group that the pattern does not have%s",
+				m.GetSubstitution(), configwarning.RewriteSkipped))
 		s = "${0}"
 	}
 	return &RegexRewrite{re, s}, nil

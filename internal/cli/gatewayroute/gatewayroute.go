@@ -2,6 +2,8 @@
 //
 // A proxy cannot always tell. istiod converts both kinds alike and merges those of
 // a Service, and it keeps no trace of the route if a rule has a name of its own.
+// Nor does it send an invalid redirectCode, which this package reads from the
+// VirtualService.
 package gatewayroute
 
 import (
@@ -9,9 +11,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
@@ -20,6 +24,8 @@ import (
 type Finder struct {
 	Kubectl kubectl.Command
 	routes  map[string][]gatewayRoute // by namespace
+	// redirectCodes holds the invalid codes of each VirtualService that was read.
+	redirectCodes map[string][]string
 }
 
 type gatewayRoute struct {
@@ -35,8 +41,12 @@ type parentRef struct{ Kind, Name, Namespace string }
 
 // Identify sets the source of m to the route that has its rule and applies to one
 // of hosts. It changes nothing if m is in no such route, or if the routes cannot be
-// read, because m then still names the possible kinds.
+// read, because m then still names the possible kinds. If m is about the
+// redirectCode of a VirtualService, Identify adds that code to it.
 func (f *Finder) Identify(ctx context.Context, m *problems.Mistake, hosts []string) {
+	if m.Detail == configwarning.InvalidRedirectCode {
+		f.addRedirectCode(ctx, m)
+	}
 	if m.Rule.Name == "" {
 		return
 	}
@@ -49,6 +59,47 @@ func (f *Finder) Identify(ctx context.Context, m *problems.Mistake, hosts []stri
 	if len(names) > 0 {
 		m.Source = strings.Join(names, " or ")
 	}
+}
+
+// addRedirectCode adds the invalid redirect codes in the source of m to its detail.
+func (f *Finder) addRedirectCode(ctx context.Context, m *problems.Mistake) {
+	id, ok := strings.CutPrefix(m.Source, "VirtualService ")
+	if !ok {
+		return
+	}
+	codes, known := f.redirectCodes[id]
+	if !known {
+		codes = f.readInvalidRedirectCodes(ctx, id)
+		if f.redirectCodes == nil {
+			f.redirectCodes = map[string][]string{}
+		}
+		f.redirectCodes[id] = codes
+	}
+	if len(codes) > 0 {
+		m.Detail += ", but is " + strings.Join(codes, " and ")
+	}
+}
+
+// readInvalidRedirectCodes returns nil if the VirtualService with the given
+// NAMESPACE/NAME cannot be read.
+func (f *Finder) readInvalidRedirectCodes(ctx context.Context, id string) (codes []string) {
+	var virtualService struct {
+		Spec struct {
+			HTTP []struct{ Redirect struct{ RedirectCode int } }
+		}
+	}
+	namespace, name, _ := strings.Cut(id, "/")
+	if f.Kubectl.Get(ctx, &virtualService, "virtualservices.networking.istio.io/"+name, "-n", namespace) != nil {
+		return nil
+	}
+	valid := []int{0, 301, 302, 303, 307, 308} // 0 selects the default
+	for _, rule := range virtualService.Spec.HTTP {
+		code := rule.Redirect.RedirectCode
+		if text := strconv.Itoa(code); !slices.Contains(valid, code) && !slices.Contains(codes, text) {
+			codes = append(codes, text)
+		}
+	}
+	return codes
 }
 
 func (f *Finder) read(ctx context.Context, namespace string) []gatewayRoute {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
@@ -28,6 +29,23 @@ func TestIdentify(t *testing.T) {
 		finder.Identify(t.Context(), &m, []string{"cart.shop.svc.cluster.local"})
 		if m.Source != want {
 			t.Errorf("source of %+v = %q, want %q", rule, m.Source, want)
+		}
+	}
+}
+
+func TestIdentifyAddsRedirectCode(t *testing.T) {
+	finder := Finder{Kubectl: kubectltest.Fake(t, map[string]string{
+		"virtualservices.networking.istio.io/cart -n shop": `{"spec":{"http":[{},` +
+			`{"redirect":{"redirectCode":308}},{"redirect":{"redirectCode":304}},{"redirect":{"redirectCode":304}}]}}`,
+	})}
+	for source, want := range map[string]string{
+		"VirtualService shop/cart":   configwarning.InvalidRedirectCode + ", but is 304",
+		"VirtualService hidden/cart": configwarning.InvalidRedirectCode,
+	} {
+		m := problems.Mistake{Source: source, Detail: configwarning.InvalidRedirectCode}
+		finder.Identify(t.Context(), &m, nil)
+		if m.Detail != want {
+			t.Errorf("detail for %s = %q, want %q", source, m.Detail, want)
 		}
 	}
 }

@@ -74,7 +74,7 @@ func (s IncompatibleSetting) summary() string {
 	return strings.TrimSuffix(s.Setting+": "+s.ImpactDescription, ": ")
 }
 
-// isInvalid reports whether s is a mistake that Envoy does not accept either.
+// isInvalid reports whether s is a mistake that Envoy does not apply either.
 func (s IncompatibleSetting) isInvalid() bool { return s.mistake != nil && !s.mistake.Unsupported }
 
 func (s IncompatibleSetting) severity() int {

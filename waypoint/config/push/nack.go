@@ -139,6 +139,10 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	noted := map[string]bool{} // one note can apply to every Service
 	for _, n := range report.Notes {
 		reason := cmp.Or(n.SkippedPlugin, n.Text)
+		isRouteMistake := n.SkippedPlugin == "" && n.Mistake.Source != ""
+		if isRouteMistake {
+			reason = n.Mistake.Summary() + ". " + n.Mistake.Effect
+		}
 		switch {
 		case noted[reason], n.IsRepeated:
 		case n.SkippedPlugin != "":
@@ -154,6 +158,16 @@ func (u *Updater) Problems() (all []problems.Problem) {
 				p.Mistakes = []problems.Mistake{n.Mistake}
 			}
 			all = append(all, p)
+		case isRouteMistake:
+			// Envoy accepts the value too, so it must not fail a rollout, as an
+			// entry in Mistakes would.
+			noted[reason] = true
+			all = append(all, problems.Problem{
+				Kind:          problems.ConfigPartlySupported,
+				Reason:        reason,
+				Hint:          n.Mistake.Action,
+				TrafficImpact: problems.ServesAll,
+			})
 		default:
 			noted[reason] = true
 			inexact(n.Text, n.Resource)
