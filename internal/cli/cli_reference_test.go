@@ -69,6 +69,7 @@ func TestCLIReference(t *testing.T) {
 	}
 	var index, sections strings.Builder
 	var shared []string
+	firstUses := map[string]string{}
 	for _, c := range commands {
 		name := c.CommandPath()
 		fmt.Fprintf(&index, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), c.Short)
@@ -87,6 +88,7 @@ func TestCLIReference(t *testing.T) {
 		})
 		help = emptyFlagGroupPattern.ReplaceAllString(help, "")
 		help = strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(help), "Flags:"))
+		help = withoutRepeats(help, name, firstUses)
 		fmt.Fprintf(&sections, "\n## %s\n\n```text\n%s\n```\n", name, help)
 		if len(omitted) > 0 {
 			fmt.Fprintf(&sections, "\n[Shared flags](#shared-flags): `%s`\n", strings.Join(omitted, "`, `"))
@@ -98,6 +100,25 @@ func TestCLIReference(t *testing.T) {
 		"\n## Shared flags\n\n| Flag | Description |\n|---|---|\n" + strings.Join(slices.Compact(shared), "") +
 		sections.String()
 	golden.Check(t, file, want)
+}
+
+// openingPattern matches the heading or the first sentence of a paragraph.
+var openingPattern = regexp.MustCompile(`^(?s:.*?[.:])\s`)
+
+// withoutRepeats returns the help of the named command, in which each long paragraph
+// that an earlier command has too refers to that command. firstUses holds the first
+// command of each paragraph.
+func withoutRepeats(help, name string, firstUses map[string]string) string {
+	const minWords = 50 // a shorter paragraph is easier to read again than to look up
+	paragraphs := strings.Split(help, "\n\n")
+	for i, p := range paragraphs {
+		if first := firstUses[p]; first == "" {
+			firstUses[p] = name
+		} else if len(strings.Fields(p)) >= minWords {
+			paragraphs[i] = fmt.Sprintf("%s\nSee %q.", strings.TrimSpace(openingPattern.FindString(p)), first)
+		}
+	}
+	return strings.Join(paragraphs, "\n\n")
 }
 
 // emptyFlagGroupPattern matches the heading of a group that has only shared flags.

@@ -1,8 +1,11 @@
 package generated
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/netip"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -10,6 +13,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -163,6 +168,68 @@ func calls(clients []string, targets ...string) (all []Request) {
 		}
 	}
 	return all
+}
+
+// scrapeOfCart is a request from a Prometheus outside the mesh to the metrics port
+// of the guides' example.
+func scrapeOfCart() Request {
+	r := get(plainStranger, cartPod)
+	r.Port = 9102
+	r.Path = "/metrics"
+	return r
+}
+
+// openWaypointWarning starts the warning of "waypoint status" about Services that
+// the waypoint opens to every client.
+const openWaypointWarning = "the waypoint enforces no AuthorizationPolicy for "
+
+// statusProblems returns the messages of the checks that "waypoint status -n shop"
+// does not pass in m. There is no API server, so those about replicas are among them.
+func statusProblems(t *testing.T, m Mesh) string {
+	t.Helper()
+	c := &Cluster{pods: map[string]*pod{}, addresses: map[string]netip.Addr{}}
+	byNamespace := map[string][]Object{}
+	directory := t.TempDir()
+	for _, o := range c.deploy(m) {
+		switch o.Kind() {
+		case "Namespace":
+			testutil.WriteFile(t, filepath.Join(directory, o.Name()+".namespace"), string(testutil.Must(json.Marshal(o))))
+		case "Pod":
+			o.Map("spec")["containers"] = []any{Object{"name": "app"}}
+			o.Map("status")["phase"] = "Running"
+		}
+		byNamespace[o.Namespace()] = append(byNamespace[o.Namespace()], o)
+	}
+	for name, objects := range byNamespace {
+		testutil.WriteFile(t, filepath.Join(directory, name+".list"), string(testutil.Must(json.Marshal(Object{"items": objects}))))
+	}
+	k := kubectltest.Script(t, `for last; do :; done
+case "$*" in
+*" --show-managed-fields -n $last") cat "`+directory+`/$last.list" ;;
+*" namespace $last") cat "`+directory+`/$last.namespace" ;;
+*) echo '{"items": [], "data": {"mesh": ""}}' ;;
+esac`)
+	report, err := rollout.Status(t.Context(), k, "shop", "")
+	testutil.NoError(t, err)
+	var text strings.Builder
+	for _, check := range report.Checks {
+		if check.Result != rollout.Passed {
+			fmt.Fprintf(&text, "%s: %s\n", check.Result, check.Message)
+		}
+	}
+	return text.String()
+}
+
+// expectOpen fails the test unless "waypoint status" warns that the waypoint opens
+// exactly the given destinations, such as "Service shop/cart", to every client.
+func expectOpen(t *testing.T, stage string, m Mesh, destinations ...string) {
+	t.Helper()
+	problems := statusProblems(t, m)
+	_, got, _ := strings.Cut(problems, openWaypointWarning)
+	got, _, _ = strings.Cut(got, ". ")
+	if want := strings.Join(destinations, ", "); got != want {
+		t.Errorf("%s: status warns about %q, want %q:\n%s", stage, got, want, problems)
+	}
 }
 
 // expect fails the test unless the requests in m have the given decisions. A

@@ -10,13 +10,15 @@ import (
 )
 
 // TestMigrationGuide migrates the guide's policy, and runs the steps that the
-// command prints. After each, the same clients must be allowed and denied.
+// command prints. After each, the same clients must be allowed and denied. At
+// the end, Prometheus must reach the metrics port.
 func TestMigrationGuide(t *testing.T) {
 	const (
 		ingress   = "Gateway/web/ingress"
 		fromFront = "from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]"
 	)
 	g := readGuide(t, "migrate-sidecar-policies")
+	metricsPolicy := readGuide(t, "security").objects(t, "AuthorizationPolicy/shop/cart-metrics")[0]
 	m := withAll(shop(injection, "web"), g.objects(t, "AuthorizationPolicy/shop/read")...)
 	m = m.With(NewObject("AuthorizationPolicy", "shop/other-ports", "", "selector: {matchLabels: {app: cart}}, rules: ["+
 		`{`+fromFront+`, to: [{operation: {ports: ["9091"], paths: [/shop.Cart/Get]}}]}, `+
@@ -47,6 +49,9 @@ func TestMigrationGuide(t *testing.T) {
 		}
 		before := m.YAML()
 		m = kubectl(t, m, command)
+		if strings.HasSuffix(command, "2-ztunnel.yaml") {
+			m = m.With(metricsPolicy)
+		}
 		if m.YAML() != before {
 			expect(t, "after "+command, m, admitted, denied)
 		}
@@ -54,4 +59,7 @@ func TestMigrationGuide(t *testing.T) {
 	if m.Find("AuthorizationPolicy/shop/read") != nil || m.Find("Gateway/shop/waypoint") == nil {
 		t.Errorf("the steps did not replace the policy with a waypoint:\n%s", out)
 	}
+	expect(t, "at the end", m, []Request{scrapeOfCart()}, nil)
+	expect(t, "without the policy for metrics", m.Without(metricsPolicy.ID()), nil, []Request{scrapeOfCart()})
+	expectOpen(t, "at the end", m)
 }

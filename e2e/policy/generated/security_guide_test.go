@@ -7,7 +7,8 @@ import (
 )
 
 // TestSecurityGuide requires a JWT and prevents waypoint bypass as the guide says.
-// No HTTP request or gRPC call without a token may then reach the pods.
+// No HTTP request or gRPC call without a token may then reach the application, but
+// Prometheus must still reach the metrics port.
 func TestSecurityGuide(t *testing.T) {
 	t.Parallel()
 	const ingress = "Gateway/web/ingress"
@@ -32,19 +33,25 @@ func TestSecurityGuide(t *testing.T) {
 	m := shop(join(ambient, useWaypoint), "web").With(newWaypoint("service"))
 	everything := append(calls(strangers, waysIn...), get(ingress, cartService))
 	expect(t, "without policies", m, everything, nil)
+	expectOpen(t, "without policies", m)
+	expectOpen(t, "with only the pods' policy", m.With(policies[2]), "Service shop/cart", "Service shop/cart-v1")
 
 	m = kubectl(t, withAll(m, policies...), g.command(t, "kubectl label service"))
+	expect(t, "without the policy for metrics", m, nil, []Request{scrapeOfCart()})
+	m = withAll(m, g.objects(t, "AuthorizationPolicy/shop/cart-metrics")...)
 	admitted := withToken(append(calls([]string{frontClient}, cartService, secondService), get(ingress, cartService)))
 	// As the guide says, the Services' TCP ports stay open to clients in the mesh.
 	denied := slices.DeleteFunc(everything, func(r Request) bool {
 		return r.TCP && r.Client == ambientStranger && r.Target != cartPod
 	})
-	expect(t, "at the end", m, admitted, denied)
+	expect(t, "at the end", m, append(admitted, scrapeOfCart()), denied)
+	expectOpen(t, "at the end", m)
 
 	// The guide's last paragraph on bypass is about a waypoint for pod IPs.
 	m = m.With(newWaypoint("all"))
 	toPods := withoutTCP(calls([]string{ambientStranger}, cartPod))
 	expect(t, "with a waypoint for pod IPs", m, toPods, nil)
+	expectOpen(t, "with a waypoint for pod IPs", m, "Workload shop/cart")
 	for _, o := range policies[:2] {
 		o = o.Clone()
 		o.Map("spec")["targetRefs"] = []any{Object{"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "waypoint"}}
@@ -55,4 +62,5 @@ func TestSecurityGuide(t *testing.T) {
 		m = m.With(o)
 	}
 	expect(t, "with policies on the Gateway", m, admitted, withoutTCP(denied))
+	expectOpen(t, "with policies on the Gateway", m)
 }
