@@ -59,9 +59,6 @@ func servePlugins(t *testing.T, policy wasmv3.FailurePolicy, modules map[string]
 // An update that downloads, but does not fit into memory, leaves the previous version
 // running. The report suggests a restart only if a new pod could load the update.
 func TestPluginUpdateThatDoesNotFitKeepsServing(t *testing.T) {
-	if testutil.Isolate(t) { // The proxy applies its memory limit to the whole process.
-		return
-	}
 	const (
 		usableMemory = 128 << 20 * 9 / 10 // in a container of 128 MiB
 		restart      = "restart the waypoint"
@@ -91,6 +88,11 @@ func TestPluginUpdateThatDoesNotFitKeepsServing(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			// The proxy applies its memory limit to the whole process, so the proxy
+			// of the next case would start with that limit.
+			if testutil.Isolate(t) {
+				return
+			}
 			plugin := servePlugins(t, tc.policy, map[string][]byte{"/first": tc.first, "/update": tc.update})
 			m := startEditedMesh(t, func(m editedMesh) { m.setDiscovered(plugin("/first")) })
 			m.await("/hello", "200")
