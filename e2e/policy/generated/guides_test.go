@@ -183,6 +183,10 @@ func scrapeOfCart() Request {
 // the waypoint opens to every client.
 const openWaypointWarning = "the waypoint enforces no AuthorizationPolicy for "
 
+// skippedOpenCheck matches the messages that take the place of that warning.
+var skippedOpenCheck = regexp.MustCompile(
+	`not checked: (policies|whether every client can reach|whether the waypoint has a policy)`)
+
 // statusProblems returns the messages of the checks that "waypoint status -n shop"
 // does not pass in m. There is no API server, so those about replicas are among them.
 func statusProblems(t *testing.T, m Mesh) string {
@@ -225,6 +229,10 @@ esac`)
 func expectOpen(t *testing.T, stage string, m Mesh, destinations ...string) {
 	t.Helper()
 	problems := statusProblems(t, m)
+	// The warning is also absent if status could not look for it.
+	if skippedOpenCheck.MatchString(problems) {
+		t.Errorf("%s: status did not check for open destinations:\n%s", stage, problems)
+	}
 	_, got, _ := strings.Cut(problems, openWaypointWarning)
 	got, _, _ = strings.Cut(got, ". ")
 	if want := strings.Join(destinations, ", "); got != want {

@@ -28,7 +28,9 @@ func (c *policyChecker) checkOpenDestinations() {
 	evaluator := &proxypath.Evaluator{Manifests: c.set}
 	var names []string
 	hasPodIPs := false
-	for _, d := range c.destinationsWithoutPolicy() {
+	destinations := c.destinationsWithoutPolicy()
+	c.reportUnreadPolicies(destinations)
+	for _, d := range destinations {
 		isOpen, err := admitsStrangerAsWaypoint(evaluator, d)
 		if err != nil {
 			c.report.addNotChecked("policy", "whether every client can reach "+d.String(), err)
@@ -77,6 +79,22 @@ func (c *policyChecker) destinationsWithoutPolicy() []istio.Object {
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(c.destinations), func(d istio.Object) bool { return hasPolicy[d] })
+}
+
+// reportUnreadPolicies names the namespaces of destinations whose policies could not
+// be read. Their pods seem to restrict no client, so the warning cannot list them.
+func (c *policyChecker) reportUnreadPolicies(destinations []istio.Object) {
+	seen := map[string]bool{}
+	for _, d := range destinations {
+		n := c.cluster.in(d.Namespace)
+		if n == nil || seen[d.Namespace] {
+			continue
+		}
+		seen[d.Namespace] = true
+		if err := n.readError(policyKind); err != nil {
+			c.report.addNotChecked("policy", "whether every client can reach the pods of namespace "+d.Namespace, err)
+		}
+	}
 }
 
 // waypointPoliciesErr returns an error if a policy for the whole waypoint may be
