@@ -117,17 +117,19 @@ const maxConnectionOptions = 10
 type connectionOptions struct {
 	isResponse                bool
 	close, keepAlive, upgrade bool
+	// listedHeaders holds the lowercase names of the other headers that
+	// Connection lists.
+	listedHeaders map[string]bool
 }
 
-// applyConnectionHeader parses the value of a Connection header, and removes
-// the headers that it names from f.
+// parseConnectionHeader parses the value of a Connection header.
 //
 // Some headers are protected, because removing them would change a request's
 // meaning or hide its origin. A request that names a protected header is
 // rejected, and in a response the name is ignored. Envoy protects x-forwarded-*
 // and pseudo-headers. This package also protects host, content-length and
 // forwarded.
-func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields) error {
+func (c *connectionOptions) parseConnectionHeader(value string) error {
 	nominated := 0
 	for part := range strings.SplitSeq(value, ",") {
 		name := strings.Trim(part, " \t")
@@ -159,10 +161,20 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 				return newMalformedError(http.StatusBadRequest, detailConnectionHeaderRejected,
 					failurereason.ListedInConnection+name)
 			}
-			f.DelByName(name)
+			if c.listedHeaders == nil {
+				c.listedHeaders = map[string]bool{}
+			}
+			c.listedHeaders[name] = true
 		}
 	}
 	return nil
+}
+
+// removeListedHeaders removes the headers that Connection lists from f.
+func (c *connectionOptions) removeListedHeaders(f *header.Fields) {
+	if c.listedHeaders != nil {
+		f.DelFunc(func(field *header.Field) bool { return c.listedHeaders[field.Name] })
+	}
 }
 
 func mustNotBeHopByHop(name string) bool {

@@ -35,7 +35,7 @@
 - name: WebSocket that lists another header
   clients: ["1.1"]
   backends: ["1.1", "2"]
-  request: ["Connection: Upgrade, x-hop", "Upgrade: websocket"]
+  request: ["Connection: Upgrade, x-hop", "Upgrade: websocket", "X-Hop: 1"]
   status: "101"
   response: ["Connection: Upgrade, x-hop", "Upgrade: websocket"]
 - name: WebSocket whose server spells it differently
