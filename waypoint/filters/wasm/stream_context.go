@@ -127,7 +127,7 @@ func (s *streamContext) lockHealthyInstance() (*streamContext, error) {
 // countHeaders returns the number of headers in h as it is reported to plugins,
 // including pseudo-headers.
 func countHeaders(h *message.Head) (n uint64) {
-	for _, p := range [...]string{h.Authority, h.Path, h.Method, h.Scheme, h.Upgrade, h.ConnectionHeader} {
+	for _, p := range [...]string{h.Authority, h.Path, h.Method, h.Scheme, h.Upgrade, h.VisibleConnection()} {
 		if p != "" {
 			n++
 		}
