@@ -90,6 +90,12 @@ func (s *GRPCService) WithInitialMetadata(metadata []string) *GRPCService {
 	return out
 }
 
+// ErrUnsendable means that a call was not made, because its headers or its
+// message contain something that the protocol cannot carry. It says nothing
+// about the service's health. The content may come from a client, so a filter
+// must not treat this error as a reason to fail open.
+var ErrUnsendable = errors.New("the call cannot be encoded")
+
 // A StatusError is a non-OK gRPC status that the service returned.
 type StatusError struct {
 	Code    int
@@ -159,13 +165,14 @@ func IsUnprocessedCallError(err error) bool {
 	return ok && reset.IsRefusedStream()
 }
 
-// wrapCallError adds the cluster name to err. If ctx is done, it replaces err
-// with the context's cause. It returns nil if err is nil.
+// wrapCallError adds the cluster name to err. If ctx is done, it replaces an
+// error other than [ErrUnsendable] with the context's cause. It returns nil if
+// err is nil.
 func wrapCallError(ctx context.Context, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && !errors.Is(err, ErrUnsendable) {
 		err = context.Cause(ctx)
 	}
 	return fmt.Errorf("cluster %q: %w", name, err)
@@ -218,6 +225,8 @@ func (s *pooledUpstreamStream) release(err error) {
 	defer s.lease.Release()
 	_, hasStatus := errors.AsType[*StatusError](err)
 	switch {
+	case errors.Is(err, ErrUnsendable):
+		// Counting this would let a client get a healthy endpoint ejected.
 	case err == nil, hasStatus:
 		host.MarkResponsive()
 		host.ReportOutcome(cluster.OutcomeSucceeded)
@@ -244,10 +253,10 @@ const messagePrefixLen = 5
 func encodeMessage(buf []byte, m proto.Message) ([]byte, error) {
 	b, err := proto.MarshalOptions{}.MarshalAppend(append(buf[:0], make([]byte, messagePrefixLen)...), m)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", ErrUnsendable, err)
 	}
 	if len(b)-messagePrefixLen > math.MaxInt32 {
-		return nil, errors.New("message is too large")
+		return nil, fmt.Errorf("%w: the message is too large", ErrUnsendable)
 	}
 	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-messagePrefixLen)) // the range is checked above
 	return b, nil

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h1"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
@@ -120,22 +122,34 @@ func roundTrip(
 ) ([]byte, error) {
 	req.Fields.JoinRepeated(header.RequestHeaders)
 	req.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
-	err := up.WriteHead(req, len(body) == 0)
-	if err == nil && len(body) > 0 {
-		if _, err = up.Write(body); err == nil {
-			err = up.CloseWrite(nil)
-		}
-	} else if err == nil {
-		err = up.Flush()
-	}
-	if err != nil {
+	if err := up.WriteHead(req, len(body) == 0); errors.Is(err, h1.ErrInvalidHeaders) {
+		return nil, fmt.Errorf("%w: %w", ErrUnsendable, err)
+	} else if err != nil {
 		return nil, err
 	}
-	if end, err := readFinalHeaders(up, resp); err != nil || end {
-		return nil, err
-	}
-	if resp.Upgrade != "" {
+	// A service may respond and close the stream without reading a large body.
+	// That response counts, as in Envoy, although the write fails.
+	writeErr := finishRequest(up, body)
+	end, err := readFinalHeaders(up, resp)
+	switch {
+	case err != nil:
+		return nil, cmp.Or(writeErr, err)
+	case end:
+		return nil, nil
+	case resp.Upgrade != "":
 		return nil, errors.New("unexpected protocol upgrade in the response")
 	}
 	return limit.readAll(up)
+}
+
+// finishRequest sends the buffered headers of a request, and its body if it has
+// one.
+func finishRequest(up message.Stream, body []byte) error {
+	if len(body) == 0 {
+		return up.Flush()
+	}
+	if _, err := up.Write(body); err != nil {
+		return err
+	}
+	return up.CloseWrite(nil)
 }

@@ -40,9 +40,9 @@ const outageExpiry = 5 * time.Minute
 // cluster. A non-nil err starts or extends an outage, and a nil err ends it.
 // description names the service, for example "the rate limit service". denied
 // is true if the calling filter fails closed, so that clients' requests are
-// rejected during the outage.
+// rejected during the outage. A call that was never sent is not recorded.
 func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err error) {
-	if t == nil || (err == nil && t.outageCount.Load() == 0) {
+	if t == nil || (err == nil && t.outageCount.Load() == 0) || errors.Is(err, rpc.ErrUnsendable) {
 		return
 	}
 	t.mu.Lock()

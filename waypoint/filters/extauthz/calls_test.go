@@ -353,3 +353,72 @@ func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 		t.Errorf("context extensions = %v, want map[a:b]", got)
 	}
 }
+
+// TestUnsendableCheckDoesNotFailOpen verifies that failure_mode_allow does not apply
+// if a request's content keeps its check from being sent. An earlier filter can copy
+// such content from the client into the authority or into metadata.
+func TestUnsendableCheckDoesNotFailOpen(t *testing.T) {
+	const (
+		failOpen     = `,"failure_mode_allow":true`
+		withMetadata = failOpen + `,"metadata_context_namespaces":["tenant"]`
+	)
+	grpcEnv := newTestEnv(t)
+	grpcEnv.setResponse(`{}`)
+	httpEnv := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) {})
+	outages := &callout.OutageTracker{}
+	grpcEnv.deps.Outages = outages
+	httpEnv.deps.Outages = outages
+	newRequest := func() *filter.Exchange {
+		x := New("GET", "/")
+		x.Request.Authority = "caf\xe9"
+		x.Metadata.SetString("tenant", "name", "caf\xe9")
+		x.Conn.Metadata.SetString("tenant", "name", "caf\xe9")
+		return x
+	}
+
+	for name, f := range map[string]filter.HTTPFilter{
+		"gRPC": grpcEnv.grpcFilter("grpc", withMetadata),
+		"HTTP": httpEnv.httpServiceFilter("60s", "", failOpen),
+	} {
+		x := newRequest()
+		if f.Request(x) != filter.Stop {
+			t.Errorf("%s: the request continued without a check", name)
+		} else if r := x.TakeReply(); r.Status != http.StatusForbidden || r.Cause != failures.BadRequest {
+			t.Errorf("%s: reply = %+v, want status 403 with the cause %v", name, r, failures.BadRequest)
+		}
+		if f.Request(New("GET", "/")) != filter.Continue {
+			t.Errorf("%s: an ordinary request was stopped afterward", name)
+		}
+	}
+	if grpcEnv.checkConnection(t.Context(), newRequest().Conn, "grpc", "60s", withMetadata) == nil {
+		t.Error("the connection was allowed without a check")
+	}
+	if httpEnv.httpServiceFilter("60s", "", `,"shadow_mode":true`).Request(newRequest()) != filter.Continue {
+		t.Error("the request was stopped in shadow_mode")
+	}
+	if p := outages.Problems(); len(p) != 0 {
+		t.Errorf("Problems() = %+v, want none, because the services are healthy", p)
+	}
+	for _, host := range httpEnv.deps.Clusters.Get("http").Hosts() {
+		if n := host.Stats.RequestsError.Load(); n != 0 {
+			t.Errorf("the service's endpoint has %d errors, want none", n)
+		}
+	}
+}
+
+// TestDenialBeforeEndOfBodyDoesNotFailOpen verifies that a denial counts although the
+// service closes the connection without reading the body of the check.
+func TestDenialBeforeEndOfBodyDoesNotFailOpen(t *testing.T) {
+	const size = 16 << 20 // more than the kernel buffers
+	e := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+	f := e.httpServiceFilter("60s", "",
+		fmt.Sprintf(`,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":%d}`, size))
+	x := New("POST", "/")
+	GetFakeCallbacks(x).Body = make([]byte, size)
+	if f.Request(x) != filter.Stop {
+		t.Fatal("the request continued, although the service denied it")
+	}
+	if r := x.TakeReply(); r.Status != http.StatusUnauthorized {
+		t.Errorf("reply = %+v, want the service's status 401", r)
+	}
+}

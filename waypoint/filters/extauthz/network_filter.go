@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
@@ -116,7 +117,7 @@ func (f *networkFilter) authorize(
 		reason = "denied by the authorization service"
 	default:
 		f.incCounter("error")
-		if f.failOpen {
+		if f.failOpen && !errors.Is(err, rpc.ErrUnsendable) {
 			f.incCounter("failure_mode_allowed")
 			break
 		}

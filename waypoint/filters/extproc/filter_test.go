@@ -22,6 +22,7 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
@@ -324,5 +325,46 @@ func TestTrailersAreRedacted(t *testing.T) {
 	callbacks.EndRequest()
 	if got, want := x.Redact("bad secret-value"), "bad (redacted)"; got != want {
 		t.Errorf("Redact() = %q, want %q", got, want)
+	}
+}
+
+// TestUnsendableMessageDoesNotFailOpen verifies that failure_mode_allow does not apply
+// if a message cannot be encoded, here because an earlier filter has copied invalid
+// UTF-8 into metadata.
+func TestUnsendableMessageDoesNotFailOpen(t *testing.T) {
+	const config = failOpenConfig + `,"metadata_options":{"forwarding_namespaces":{"untyped":["tenant"]}}`
+	newRequest := func() *filter.Exchange {
+		x := New("POST", "/")
+		GetFakeCallbacks(x).Body = []byte("hello")
+		t.Cleanup(GetFakeCallbacks(x).EndRequest)
+		return x
+	}
+	addInvalidMetadata := func(x *filter.Exchange) { x.Metadata.SetString("tenant", "name", "caf\xe9") }
+
+	for name, f := range map[string]filter.HTTPFilter{
+		"gRPC": new(fakeProcessor).startFilter(t, config),
+		"HTTP": MustCompile(t, NewHTTPCompiler(deps.Deps{Stats: metrics.NewStats()}), "processor",
+			ParseJSON(t, &extprocv3.ExternalProcessor{},
+				`{"http_service":{"http_service":{"http_uri":{"uri":"http://a","cluster":"a","timeout":"1s"}}}`+config+`}`)),
+	} {
+		x := newRequest()
+		addInvalidMetadata(x)
+		if f.Request(x) != filter.Stop {
+			t.Errorf("%s: the request continued without the processor", name)
+		}
+	}
+
+	// A streamed body is sent by another goroutine, here on a stream that is open.
+	p := &fakeProcessor{responseScript: []string{continueResponse}}
+	f := p.startFilter(t, config+`,"processing_mode":{"response_header_mode":"SKIP","response_body_mode":"STREAMED"}`)
+	x := newRequest()
+	if f.Request(x) != filter.Continue {
+		t.Fatalf("the request was stopped with %+v", x.TakeReply())
+	}
+	addInvalidMetadata(x)
+	x.Response = &message.Head{Status: 200}
+	f.(filter.ResponseFilter).Response(x)
+	if body := forwardedBody(x); !strings.Contains(body, "cannot_be_encoded") {
+		t.Errorf("response body = %q, want the error that its message cannot be encoded", body)
 	}
 }

@@ -18,7 +18,7 @@ import (
 func (se *session) sendOverHTTP(q *procRequest) error {
 	body, err := protojson.Marshal(q)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", rpc.ErrUnsendable, err)
 	}
 	ctx, cancel := context.WithTimeout(se.ctx, max(se.parentFilter.messageTimeout, 1))
 	defer cancel()

@@ -217,7 +217,12 @@ func (se *session) send(q *procRequest) error {
 	se.parentFilter.incCounter("stream_msgs_sent")
 	if se.stream != nil {
 		se.firstMessage = nil
-		return se.stream.Send(q)
+		err := se.stream.Send(q)
+		if errors.Is(err, rpc.ErrUnsendable) {
+			// The stream is healthy, so the waiter would only see a timeout.
+			se.cancel(err)
+		}
+		return err
 	}
 	se.parentFilter.incCounter("streams_started")
 	if !se.parentFilter.observabilityMode {
@@ -535,7 +540,7 @@ func (se *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	} else if isInvalid {
 		se.parentFilter.incCounter("stream_msgs_received")
 	}
-	open := se.failOpen && !bodyLost && !isInvalid
+	open := se.failOpen && !bodyLost && !isInvalid && !errors.Is(err, rpc.ErrUnsendable)
 	if !errors.Is(err, errRequestEnded) && !errors.Is(err, callout.ErrAborted) {
 		se.parentFilter.Outages.RecordCall("the external processor", se.clusterName(), !open, err)
 	}

@@ -77,5 +77,8 @@ var (
 	errWriteAfterEnd      = errors.New("h1: write after the end of the message")
 	errBodyTooLong        = errors.New("h1: body longer than its content-length")
 	errBodyTooShort       = errors.New("h1: body shorter than its content-length")
-	errInvalidHeaders     = errors.New("h1: headers contain an invalid character or an invalid content-length")
 )
+
+// ErrInvalidHeaders means that a message's headers cannot be written as
+// HTTP/1.1. Nothing has been sent, so the peer is not at fault.
+var ErrInvalidHeaders = errors.New("h1: headers contain an invalid character or an invalid content-length")

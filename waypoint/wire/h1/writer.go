@@ -104,7 +104,7 @@ func declaredContentLength(f *header.Fields) (int64, error) {
 			return n, nil
 		}
 	}
-	return 0, errInvalidHeaders
+	return 0, ErrInvalidHeaders
 }
 
 // beginHeaders starts a header block in the buffer. casing is the message's
@@ -132,7 +132,7 @@ func (w *messageWriter) finishHeaders(h *headerBuilder, declaredLen int64, flush
 	h.endLine()
 	w.buf.data = h.serialized
 	if !h.isValid() {
-		return w.discardHeaders(errInvalidHeaders)
+		return w.discardHeaders(ErrInvalidHeaders)
 	}
 	if flushNow {
 		return w.flush()

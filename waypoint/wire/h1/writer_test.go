@@ -323,8 +323,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		wire := &memConn{}
 		s := NewClientConn(wire, Options{}).NewStream()
 		err := s.WriteHead(&h, false)
-		if !errors.Is(err, errInvalidHeaders) {
-			t.Errorf("%s: request WriteHead() = %v, want errInvalidHeaders", name, err)
+		if !errors.Is(err, ErrInvalidHeaders) {
+			t.Errorf("%s: request WriteHead() = %v, want ErrInvalidHeaders", name, err)
 		}
 		if wire.wasReset {
 			t.Errorf("%s: request WriteHead() reset the connection, want it open", name)
@@ -338,8 +338,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		h.Status = 200
 		wire = &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 		_, server, _ := startExchange(t, wire, Options{})
-		if err := server.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) {
-			t.Errorf("%s: response WriteHead() = %v, want errInvalidHeaders", name, err)
+		if err := server.WriteHead(&h, false); !errors.Is(err, ErrInvalidHeaders) {
+			t.Errorf("%s: response WriteHead() = %v, want ErrInvalidHeaders", name, err)
 		}
 		if wire.wasReset {
 			t.Errorf("%s: response WriteHead() reset the connection, want it open", name)
