@@ -71,7 +71,7 @@ func readHeaderExchanges(t *testing.T) (exchanges []headerExchange) {
 
 // startRawBackend serves the given HTTP version, and returns its address.
 func startRawBackend(side *sidebyside.ProxyUnderTest, version string, backend rawBackend) string {
-	serve := func(conn net.Conn) {
+	return serveConnections(side, func(conn net.Conn) {
 		defer func() { _ = conn.Close() }()
 		// An error in an exchange shows in the response that the client gets.
 		if version == h2 {
@@ -79,7 +79,12 @@ func startRawBackend(side *sidebyside.ProxyUnderTest, version string, backend ra
 		} else {
 			_ = backend.serveHTTP1(conn, version)
 		}
-	}
+	})
+}
+
+// serveConnections calls serve in a new goroutine for each connection to the address
+// that it returns.
+func serveConnections(side *sidebyside.ProxyUnderTest, serve func(net.Conn)) string {
 	l := side.Listen()
 	go func() {
 		for {

@@ -228,6 +228,7 @@ func (backend rawBackend) serveHTTP2(conn net.Conn) error {
 		return err
 	}
 	requests := map[uint32]headerBlock{}
+	upgraded := map[uint32]bool{}
 	for {
 		frame, err := p.readFrame()
 		if err != nil {
@@ -238,9 +239,16 @@ func (backend rawBackend) serveHTTP2(conn net.Conn) error {
 		switch frame := frame.(type) {
 		case *http2.MetaHeadersFrame:
 			requests[stream] = parseHTTP2Block(frame)
-			isComplete = frame.StreamEnded() || frame.PseudoValue("protocol") != ""
+			upgraded[stream] = frame.PseudoValue("protocol") != ""
+			isComplete = frame.StreamEnded() || upgraded[stream]
 		case *http2.DataFrame:
 			isComplete = frame.StreamEnded()
+			// Like a WebSocket server, close when the client has closed.
+			if isComplete && upgraded[stream] {
+				if err := p.WriteData(stream, true, nil); err != nil {
+					return err
+				}
+			}
 		}
 		if request := requests[stream]; isComplete && request != nil {
 			delete(requests, stream)
