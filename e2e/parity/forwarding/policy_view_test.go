@@ -330,9 +330,9 @@ func decide(t *testing.T, side *sidebyside.ProxyUnderTest, gateway map[string]st
 	return decisions
 }
 
-// TestPoliciesSeeWhatEnvoysSee fails if gowaypoint allows a request that Envoy denies
+// TestPolicyViewMatchesEnvoy fails if gowaypoint allows a request that Envoy denies
 // or rejects, for each shape of request and each header, with and without a gateway.
-func TestPoliciesSeeWhatEnvoysSee(t *testing.T) {
+func TestPolicyViewMatchesEnvoy(t *testing.T) {
 	var grid policyViewGrid
 	sidebyside.ReadYAML(t, "testdata/policy-view.yaml", &grid)
 	rules := grid.rules()

@@ -90,11 +90,11 @@ func (s *GRPCService) WithInitialMetadata(metadata []string) *GRPCService {
 	return out
 }
 
-// ErrUnsendable means that a call was not made, because its headers or its
-// message contain something that the protocol cannot carry. It says nothing
-// about the service's health. The content may come from a client, so a filter
-// must not treat this error as a reason to fail open.
-var ErrUnsendable = errors.New("the call cannot be encoded")
+// ErrUnsendable means that a call failed because of its own content: the
+// protocol cannot carry it, or it is larger than gRPC servers accept by default.
+// It says nothing about the service's health. The content may come from a
+// client, so a filter must not treat this error as a reason to fail open.
+var ErrUnsendable = errors.New("the call cannot be sent")
 
 // A StatusError is a non-OK gRPC status that the service returned.
 type StatusError struct {

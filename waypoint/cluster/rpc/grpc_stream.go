@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 
@@ -29,6 +30,7 @@ type Stream struct {
 	responseHeaders  *message.Head // nil until they have arrived
 	sendBuf, recvBuf []byte
 	terminalErr      error
+	sentLargeMessage atomic.Bool // a message exceeded maxMessageSize
 }
 
 // Open starts a streaming call to method, such as "/package.Service/Method",
@@ -57,11 +59,30 @@ func (s *GRPCService) Open(
 	if err != nil {
 		return nil, wrapCallError(ctx, s.Cluster, err)
 	}
+	stream := &Stream{pooledStream: l, cluster: s.Cluster}
+	stream.recordSize(body)
 	if err := s.sendHeadersAndFirstMessage(l.lease.Stream, h, body); err != nil {
+		err = stream.blameLargeMessage(err)
 		l.release(err)
 		return nil, wrapCallError(ctx, s.Cluster, err)
 	}
-	return &Stream{pooledStream: l, cluster: s.Cluster}, nil
+	return stream, nil
+}
+
+// recordSize must be called with each encoded message before it is sent.
+func (s *Stream) recordSize(encoded []byte) {
+	if len(encoded) > messagePrefixLen+maxMessageSize {
+		s.sentLargeMessage.Store(true)
+	}
+}
+
+// blameLargeMessage wraps err in [ErrUnsendable] if the call has failed after a
+// message that a healthy service rejects unless its limit was raised.
+func (s *Stream) blameLargeMessage(err error) error {
+	if err == nil || err == io.EOF || !s.sentLargeMessage.Load() || s.pooledStream.ctx.Err() != nil {
+		return err
+	}
+	return fmt.Errorf("%w: a message exceeds gRPC's usual limit of 4 MiB: %w", ErrUnsendable, err)
 }
 
 // Send sends the message m to the service.
@@ -69,7 +90,8 @@ func (s *Stream) Send(m proto.Message) (err error) {
 	if s.sendBuf, err = encodeMessage(s.sendBuf, m); err != nil {
 		return err
 	}
-	err = writeAndFlush(s.pooledStream.lease.Stream, s.sendBuf)
+	s.recordSize(s.sendBuf)
+	err = s.blameLargeMessage(writeAndFlush(s.pooledStream.lease.Stream, s.sendBuf))
 	if cap(s.sendBuf) > maxRetainedBuffer {
 		s.sendBuf = nil
 	}
@@ -87,7 +109,7 @@ const maxRetainedBuffer = 64 << 10
 // the service has ended the call with an OK status. For any other status, the
 // error wraps a [*StatusError].
 func (s *Stream) Receive(m proto.Message) error {
-	err := s.receive(m)
+	err := s.blameLargeMessage(s.receive(m))
 	if err != nil {
 		s.terminalErr = err
 	}

@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,29 +126,50 @@ func roundTrip(
 	} else if err != nil {
 		return nil, err
 	}
-	// A service may respond and close the stream without reading a large body.
-	// That response counts, as in Envoy, although the write fails.
-	writeErr := finishRequest(up, body)
-	end, err := readFinalHeaders(up, resp)
-	switch {
-	case err != nil:
-		return nil, cmp.Or(writeErr, err)
-	case end:
-		return nil, nil
-	case resp.Upgrade != "":
+	// A service may respond without reading the body, and then close the stream or
+	// stall it. That response counts, as in Envoy.
+	stop := startBody(up, body)
+	defer stop()
+	if end, err := readFinalHeaders(up, resp); err != nil || end {
+		return nil, err
+	}
+	if resp.Upgrade != "" {
 		return nil, errors.New("unexpected protocol upgrade in the response")
 	}
 	return limit.readAll(up)
 }
 
-// finishRequest sends the buffered headers of a request, and its body if it has
-// one.
-func finishRequest(up message.Stream, body []byte) error {
-	if len(body) == 0 {
-		return up.Flush()
+// maxUnreadBodySize is the size of a request body that fits into socket buffers
+// and flow-control windows even if the service does not read it.
+const maxUnreadBodySize = 16 << 10
+
+// startBody starts to send the buffered headers of a request, and its body. The
+// caller must call stop after it has read the response.
+//
+// A write fails only if the stream is broken, which the reader also learns.
+func startBody(up message.Stream, body []byte) (stop func()) {
+	send := func() {
+		if len(body) == 0 {
+			_ = up.Flush()
+		} else if _, err := up.Write(body); err == nil {
+			_ = up.CloseWrite(nil)
+		}
 	}
-	if _, err := up.Write(body); err != nil {
-		return err
+	if len(body) <= maxUnreadBodySize {
+		send()
+		return func() {}
 	}
-	return up.CloseWrite(nil)
+	sent := make(chan struct{})
+	go func() {
+		defer close(sent)
+		send()
+	}()
+	return func() {
+		select {
+		case <-sent:
+		default:
+			up.Reset(message.Cancel)
+			<-sent
+		}
+	}
 }

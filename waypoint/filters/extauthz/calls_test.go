@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -406,19 +407,55 @@ func TestUnsendableCheckDoesNotFailOpen(t *testing.T) {
 	}
 }
 
-// TestDenialBeforeEndOfBodyDoesNotFailOpen verifies that a denial counts although the
-// service closes the connection without reading the body of the check.
-func TestDenialBeforeEndOfBodyDoesNotFailOpen(t *testing.T) {
-	const size = 16 << 20 // more than the kernel buffers
-	e := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
-	f := e.httpServiceFilter("60s", "",
-		fmt.Sprintf(`,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":%d}`, size))
-	x := New("POST", "/")
-	GetFakeCallbacks(x).Body = make([]byte, size)
-	if f.Request(x) != filter.Stop {
-		t.Fatal("the request continued, although the service denied it")
+// TestLargeBodyDoesNotFailOpen verifies that a client cannot skip a healthy service
+// with a body that the service does not read.
+func TestLargeBodyDoesNotFailOpen(t *testing.T) {
+	const size = 16 << 20 // more than the kernel buffers, and than gRPC accepts
+	config := fmt.Sprintf(`,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":%d}`, size)
+	closing := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+	stalling := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer func() { _ = conn.Close() }()
+		_, _ = io.WriteString(conn, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n") // the test checks the reply
+		<-t.Context().Done()
+	})
+	for name, c := range map[string]struct {
+		filter filter.HTTPFilter
+		status int
+	}{
+		"the service denies and closes": {closing.httpServiceFilter("60s", "", config), http.StatusUnauthorized},
+		"the service denies and stalls": {stalling.httpServiceFilter("60s", "", config), http.StatusUnauthorized},
+		"gRPC rejects the message":      {newTestEnv(t).grpcFilter("grpc", config), http.StatusForbidden},
+	} {
+		x := New("POST", "/")
+		GetFakeCallbacks(x).Body = make([]byte, size)
+		if c.filter.Request(x) != filter.Stop {
+			t.Errorf("%s: the request continued", name)
+		} else if r := x.TakeReply(); r.Status != c.status {
+			t.Errorf("%s: reply = %+v, want status %d", name, r, c.status)
+		}
 	}
-	if r := x.TakeReply(); r.Status != http.StatusUnauthorized {
-		t.Errorf("reply = %+v, want the service's status 401", r)
+}
+
+// TestLargeBodyReachesService verifies that a service that reads a large body gets all
+// of it, also on a reused connection.
+func TestLargeBodyReachesService(t *testing.T) {
+	const size = 1 << 20
+	e := newHTTPTestEnv(t, func(w http.ResponseWriter, r *http.Request) {
+		if n, err := io.Copy(io.Discard, r.Body); err != nil || n != size {
+			w.WriteHeader(http.StatusBadRequest)
+		}
+	})
+	f := e.httpServiceFilter("60s", "", fmt.Sprintf(`,"with_request_body":{"max_request_bytes":%d}`, size))
+	for range 20 {
+		x := New("POST", "/")
+		GetFakeCallbacks(x).Body = make([]byte, size)
+		if f.Request(x) != filter.Continue {
+			t.Fatalf("the request was stopped with %+v", x.TakeReply())
+		}
 	}
 }

@@ -7,8 +7,8 @@
 // policies see it, after normalization, and applies the decision. Without a
 // decision, the request does not pass. That applies to an error, a timeout, an
 // invalid response, a client disconnect, an oversized body and a check that
-// cannot be encoded. failure_mode_allow overrides this only for failures of the
-// service.
+// cannot be sent because of its content. failure_mode_allow overrides this only
+// for failures of the service.
 //
 // The HTTP filter is configured by
 // envoy.extensions.filters.http.ext_authz.v3.ExtAuthz, and by ExtAuthzPerRoute

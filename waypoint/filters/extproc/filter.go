@@ -6,8 +6,8 @@
 // selected by the processing mode. Each part is held until the processor has
 // responded, and a streamed body is forwarded chunk by chunk. The processor may
 // also respond to the client itself. If the processor fails, the request fails
-// unless failure_mode_allow is set. A message that cannot be encoded for the
-// processor always fails the request.
+// unless failure_mode_allow is set. Except in observability_mode, that setting
+// does not apply to a message that cannot be sent because of its content.
 //
 //	filter.go              configuration and filter entry points
 //	processing_mode.go     processing modes

@@ -364,7 +364,7 @@ func TestUnsendableMessageDoesNotFailOpen(t *testing.T) {
 	addInvalidMetadata(x)
 	x.Response = &message.Head{Status: 200}
 	f.(filter.ResponseFilter).Response(x)
-	if body := forwardedBody(x); !strings.Contains(body, "cannot_be_encoded") {
-		t.Errorf("response body = %q, want the error that its message cannot be encoded", body)
+	if body := forwardedBody(x); !strings.Contains(body, "cannot_be_sent") {
+		t.Errorf("response body = %q, want the error that its message cannot be sent", body)
 	}
 }

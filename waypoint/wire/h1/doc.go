@@ -80,7 +80,8 @@
 //   - whitespace after a chunk size in a request
 //   - a Connection header in a request that lists Host, Content-Length or
 //     Forwarded; responses are exempt, because some servers do this
-//   - a Connection header that Envoy accepts only in an upgrade request
+//   - a Connection header in an upgrade request that lists ten entries, a
+//     pseudo-header or an X-Forwarded header
 //
 // Small unread request bodies are drained, so that the connection can be
 // reused.

@@ -1,4 +1,4 @@
-# The grid of TestPoliciesSeeWhatEnvoysSee. Each shape is sent with each header, and over HTTP/1.1
+# The grid of TestPolicyViewMatchesEnvoy. Each shape is sent with each header, and over HTTP/1.1
 # also with that header listed in Connection.
 shapes:
 - {name: plain, clients: ["1.1"], method: GET}
