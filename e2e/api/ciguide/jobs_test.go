@@ -90,18 +90,26 @@ func (j gitLabJob) runOnMergedResult(pr *pullRequest) (report string, passed boo
 
 func (j gitLabJob) runOn(pr *pullRequest, ref, targetCommit string) (report string, passed bool) {
 	dir := pr.checkOut(ref)
-	temp := pr.t.TempDir() // each job has a container of its own
+	temp := pr.t.TempDir()
 	script := "set -eo pipefail\n"
 	for _, line := range j.Script {
 		if !isInstallation(line) {
 			script += strings.ReplaceAll(line, "/tmp/", temp+"/") + "\n"
 		}
 	}
-	passed = pr.runScript(dir, script, []string{
+	env := []string{
 		"CI_MERGE_REQUEST_DIFF_BASE_SHA=" + pr.commitID("base"),
 		"CI_MERGE_REQUEST_TARGET_BRANCH_SHA=" + targetCommit,
 		"CI_MERGE_REQUEST_LABELS=" + strings.Join(pr.labels, ","),
-	})
+	}
+	passedFirst := pr.runScript(dir, script, env)
+	// A Docker runner cleans and reuses the checkout, but each job gets a new /tmp.
+	testutil.NoError(pr.t, os.RemoveAll(temp))
+	testutil.NoError(pr.t, os.Mkdir(temp, 0o700))
+	passed = pr.runScript(dir, "git clean -qffdx\n"+script, env)
+	if passed != passedFirst {
+		pr.t.Fatalf("the first job in a checkout passed: %t, but the second: %t", passedFirst, passed)
+	}
 	return testutil.ReadFile(pr.t, filepath.Join(dir, "diff.md")), passed
 }
 
