@@ -36,8 +36,7 @@ func (l *linter) recordEvidence(first int, t istio.Pitfall) {
 }
 
 // demoteAbsences makes notes of the findings that only a cluster can confirm. A chart,
-// a patch or a command may add what the files lack. The messages stay as they are,
-// because fingerprints include them.
+// a patch or a command may add what the files lack.
 func (l *linter) demoteAbsences() {
 	for i := range l.findings {
 		f := &l.findings[i]

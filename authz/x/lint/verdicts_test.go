@@ -56,7 +56,7 @@ type lintRun struct {
 
 // A findingsCase lists the findings for an input, separated by "; ". Each has the
 // form "SEVERITY RULE FIELD: FIX". A question mark after the severity stands for a
-// message that starts with a caveat, which is part of the fingerprint.
+// message that starts with a caveat.
 type findingsCase struct{ input, want string }
 
 // usualFieldPrefix matches the part of a field's path that a findingsCase omits.

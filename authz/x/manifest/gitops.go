@@ -183,7 +183,7 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 			return nil
 		}
 		a.deployment = a.target.name
-		p.setStep(&a, "Flux", n)
+		p.setStep(&a, "Flux")
 		a.unevaluated = p.judgeFields(spec, fluxFields, a.target)
 		return []application{a}
 	}
@@ -216,16 +216,14 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 	return []application{a}
 }
 
-// setStep says how to evaluate what tool makes of a, which the object n defines.
-func (p *deploymentPlanner) setStep(a *application, tool string, n *documentNode) {
-	r := Rendering{Path: a.deployment, Deployer: n.toJSON(), File: a.file}
-	r.Step = p.replaceStep("%s", cmp.Or(r.Path, sourceFile(a.file)))
+// setStep says how to evaluate what tool makes of a.
+func (p *deploymentPlanner) setStep(a *application, tool string) {
+	output := "the manifests that " + tool + " renders from " + cmp.Or(a.deployment, "it")
+	a.source.step = p.replaceStep(output, cmp.Or(a.deployment, sourceFile(a.file)))
 	// Excluding an overlay would leave its base in the input.
 	if a.target != nil && (a.target.passed || p.isOverlay(a.target)) {
-		r.Step = "pass %s instead"
+		a.source.step = "pass " + output + " instead"
 	}
-	a.source.rendering = r
-	a.source.step = strings.Replace(r.Step, "%s", "the manifests that "+tool+" renders from "+cmp.Or(r.Path, "it"), 1)
 }
 
 // parseArgo returns the application for one source of the Argo CD Application n,
@@ -264,7 +262,7 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 			missing.problem = "installs the Helm chart " + chart + ", which was not rendered"
 			missing.isChart = true
 		}
-		p.setStep(&a, "Argo CD", n)
+		p.setStep(&a, "Argo CD")
 		a.unevaluated = append(a.unevaluated, missing)
 		return []application{a}
 	}
@@ -272,7 +270,7 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		return nil
 	}
 	a.deployment = a.target.name
-	p.setStep(&a, "Argo CD", n)
+	p.setStep(&a, "Argo CD")
 	understood := argoSourceFields
 	if !a.plain && readFileWithinLimit(filepath.Join(local, "Chart.yaml")) != nil {
 		// The chart's templates are reported by themselves.

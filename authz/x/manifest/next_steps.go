@@ -9,15 +9,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A Rendering describes what another tool would have to render.
-type Rendering struct {
-	Path      string // a chart, a directory or a file; empty if it is not local
-	Namespace string // of a Helm release, if it is known
-	Deployer  []byte // the Flux or Argo CD object as JSON, if there is one
-	File      string // that holds Deployer
-	Step      string // says how to use the output, for which its first %s stands
-}
-
 // inputDirs holds the directories that were passed to [Load]. Its methods say what
 // to do about the parts of them that were not evaluated.
 type inputDirs []string

@@ -47,8 +47,6 @@ type Skipped struct {
 	// Cause, if not empty, is equal for entries that the same problem keeps from being
 	// evaluated, although their steps differ.
 	Cause string `json:"-"`
-	// Rendering is set for a template, and for a field of a Flux or Argo CD object.
-	Rendering Rendering `json:"-"`
 	// Digest changes whenever the skipped text changes or, if it concerns the mesh, a
 	// value that would be substituted into it. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
@@ -252,14 +250,6 @@ func textDefinesIstioPolicies(text []byte) bool {
 
 // addSkipped adds an entry, whose content is text, to Set.SkippedInputs.
 func (r *manifestReader) addSkipped(skipped Skipped, text []byte, e evidence) {
-	if strings.Contains(skipped.Reason, helmCommand) && skipped.Rendering.Step == "" {
-		path := cmp.Or(chartOf(skipped.File), skipped.File)
-		if isPackagedChart(path) {
-			path = cmp.Or(enclosingChart(path), path)
-		}
-		namespace := untemplated(cmp.Or(r.placement.override, r.placement.fallback))
-		skipped.Rendering = Rendering{Path: path, Namespace: namespace, Step: r.replaceStep("%s", path)}
-	}
 	r.set.SkippedInputs = append(r.set.SkippedInputs, skipped.with(r.placement, text, e))
 }
 
