@@ -69,8 +69,8 @@ func (an *analyzer) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path
 	want := Object{Group: gatewayGroup, Kind: "Gateway", Namespace: an.policy.Namespace, Name: ref.GetName()}
 	g := an.mesh.gateway(want.Namespace, want.Name)
 	if g == nil {
-		if other := an.mesh.gatewaysByName[want.Name]; other != nil {
-			an.addWarning(pitfallGatewayInOtherNamespace, path+".name", want, other.toObject(), other.Namespace)
+		if an.mesh.gatewayNames[want.Name] {
+			an.reportGatewayInOtherNamespace(want, path)
 			return
 		}
 		an.reportMissingTarget(want, path, pitfallGatewayMissing)
@@ -81,6 +81,20 @@ func (an *analyzer) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path
 		return
 	}
 	an.analyzeWaypointWidePolicy(g)
+}
+
+// reportGatewayInOtherNamespace records that the targeted Gateway want exists only in
+// other namespaces. Many teams give their waypoints the same name, so the message
+// names one only if a Service in the policy's namespace uses it.
+func (an *analyzer) reportGatewayInOtherNamespace(want Object, path string) {
+	for _, s := range an.mesh.servicesByNamespace[want.Namespace] {
+		if w := s.Waypoint; w != nil && w.Name == want.Name && w.Namespace != want.Namespace {
+			used := Gateway{Namespace: w.Namespace, Name: w.Name}
+			an.addWarning(pitfallSharedGatewayInOtherNamespace, path+".name", want, s.Object, used.toObject())
+			return
+		}
+	}
+	an.addWarning(pitfallGatewayInOtherNamespace, path+".name", want)
 }
 
 // reportMissingTarget records that a targetRef of the policy names an object o

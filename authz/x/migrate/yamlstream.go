@@ -13,6 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
 // A yamlStream accumulates Kubernetes resources as a multi-document YAML file.
@@ -33,10 +34,11 @@ func (ys *yamlStream) add(s sidecarPolicy, namespace, name string, spec proto.Me
 			}
 		}
 	}
-	// A policy for ztunnel is meant for the clients that bypass the waypoint.
+	// A policy for ztunnel is meant for the clients that bypass the waypoint. Each one
+	// admits the waypoint by itself, so that rule can repeat another policy's.
 	if policy, ok := spec.(*securityv1beta1.AuthorizationPolicy); ok && len(policy.GetTargetRefs()) == 0 {
 		annotations[lint.DisableAnnotation] = strings.TrimPrefix(
-			annotations[lint.DisableAnnotation]+",selector-behind-waypoint", ",")
+			annotations[lint.DisableAnnotation]+","+findingid.SelectorBehindWaypoint+","+findingid.ShadowedRule, ",")
 	}
 	if len(annotations) > 0 {
 		metadata["annotations"] = annotations
