@@ -161,11 +161,23 @@ func (p *deploymentPlanner) reportOtherFile(f *foundFile, text []byte) {
 	}
 	p.enqueue(func(r *manifestReader) {
 		if textDefinesIstioPolicies(text) && !isScript(f.name) && !f.hidden {
-			r.skipFile(f.name, text, r.templateReason(f.name))
+			r.skipFile(f.name, text, r.unreadPoliciesReason(f.name, text))
 		} else {
 			r.addOpaque(Skipped{File: f.name, Reason: r.otherFileReason(f.name, nil)}, text, evidence)
 		}
 	})
+}
+
+// unreadPoliciesReason says why the policies in file, which holds text and is not named
+// like a manifest, are not evaluated, and what to do.
+func (r *manifestReader) unreadPoliciesReason(file string, text []byte) string {
+	extension := filepath.Ext(file)
+	isPlain := !placeholderPattern().Match(text) && !yttTemplatePattern().Match(text) && enclosingChart(file) == ""
+	if !isPlain || !isManifest(strings.ToLower(file)) {
+		return r.templateReason(file)
+	}
+	return "has the extension " + extension + ", which kubectl ignores in a directory too; rename it to end in " +
+		strings.ToLower(extension) + ", or " + r.excludeStep(file)
 }
 
 // otherFileReason says why file, which holds text, is not evaluated, and what to do.
