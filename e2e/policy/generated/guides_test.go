@@ -13,6 +13,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -237,6 +238,18 @@ func expectOpen(t *testing.T, stage string, m Mesh, destinations ...string) {
 	got, _, _ = strings.Cut(got, ". ")
 	if want := strings.Join(destinations, ", "); got != want {
 		t.Errorf("%s: status warns about %q, want %q:\n%s", stage, got, want, problems)
+	}
+}
+
+// expectCleanLint fails the test if "waypoint authz lint" has a warning or an error for
+// m, or if the guide shows an annotation that avoids one.
+func (g guide) expectCleanLint(t *testing.T, stage string, m Mesh) {
+	t.Helper()
+	if strings.Contains(string(g), lint.DisableAnnotation) {
+		t.Errorf("%s: the guide disables a lint rule", stage)
+	}
+	if out, code := runAuthz(m.YAML(), "lint", "-"); code != 0 {
+		t.Errorf("%s: lint exited with %d:\n%s", stage, code, out)
 	}
 }
 

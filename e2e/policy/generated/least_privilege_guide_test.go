@@ -4,6 +4,7 @@ package generated
 
 import (
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -105,6 +106,14 @@ func followLeastPrivilegeGuide(t *testing.T, isShared bool) {
 		"rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/blocked]}}]}]")
 	run("observe", metricsOf(m.With(block), append(calls([]string{blocked}, cartService), admitted...)...), 0)
 	suggestion := run("suggest", nil, 0, secondService+" gets no policy", idleService+" gets no policy")
+	// The real policy has more lines, because it also admits the ingress gateway.
+	_, shownPolicy, _ := strings.Cut(string(g), "```yaml\n")
+	shownPolicy, _, _ = strings.Cut(shownPolicy, "```")
+	for line := range strings.Lines(strings.Replace(shownPolicy, "/ns/shop/", "/ns/"+waypointNamespace+"/", 1)) {
+		if !strings.Contains(suggestion, line) {
+			t.Errorf("the guide shows the line %q, which suggest does not write:\n%s", line, suggestion)
+		}
+	}
 	m = withAll(m, parseObjects(t, suggestion)...)
 	expect(t, "in the first dry run", m, slices.Concat(admitted, unobserved, []Request{visitor}), nil)
 	_, shown, _ := strings.Cut(string(g), "```text\n")
@@ -112,7 +121,11 @@ func followLeastPrivilegeGuide(t *testing.T, isShared bool) {
 	run("ready", readyFlags(m, admitted...), 0, shown, cartService+" (callers seen: 2)",
 		secondService+" (callers seen: 1; open to every client)", secondService+" stays open", idleService+" stays open")
 
-	testutil.WriteFile(t, "policies/shop.yaml", enforce(parseObjects(t, suggestion)).YAML())
+	testutil.NoError(t, exec.CommandContext(t.Context(), "sh", "-c", g.command(t, "sed ")).Run())
+	if got, want := parseObjects(t, testutil.ReadFile(t, "policies/shop.yaml")), parseObjects(t, suggestion); len(got) != len(want) ||
+		strings.Contains(got.YAML(), dryRun) {
+		t.Errorf("the guide's command does not leave the same policies without %s:\n%s", dryRun, got.YAML())
+	}
 	m = enforce(m)
 	stillOpen := calls([]string{ambientStranger}, secondService, idleService, idlePod)
 	expect(t, "with only the generated policies", m, slices.Concat(admitted, stillOpen), calls(strangers, cartService, cartPod))
@@ -138,6 +151,7 @@ func followLeastPrivilegeGuide(t *testing.T, isShared bool) {
 	m = enforce(m)
 	expect(t, "at the end", m, slices.Concat(admitted, otherTeam, []Request{visitor}), unobserved)
 	expectOpen(t, "at the end", m)
+	g.expectCleanLint(t, "at the end", m)
 	expectOpen(t, "without the policy that closes the Services", m.Without(closeServices.ID()), "Service shop/cart-v1", "Service shop/idle")
 	expectRepair(t, "failed: pods of Service shop/idle deny the waypoint", m.Without(admitWaypoint.ID()), m)
 	if !isShared {

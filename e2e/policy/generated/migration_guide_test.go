@@ -62,4 +62,5 @@ func TestMigrationGuide(t *testing.T) {
 	expect(t, "at the end", m, []Request{scrapeOfCart()}, nil)
 	expect(t, "without the policy for metrics", m.Without(metricsPolicy.ID()), nil, []Request{scrapeOfCart()})
 	expectOpen(t, "at the end", m)
+	g.expectCleanLint(t, "at the end", m)
 }
