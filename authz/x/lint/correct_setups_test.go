@@ -52,6 +52,7 @@ func TestDefaultDeny(t *testing.T) {
 
 		{"nothing closes the waypoint", rule, lint.Warning, complete + denyAll},
 		{"one Service has no policy", rule, lint.Warning, complete + second + denyAll + closeCart},
+		{"one Service allows everything", rule, lint.Warning, complete + denyAll + closeCart + shopPolicy("all", onService+rules("{}"))},
 		{"one of two waypoints is open", rule, lint.Warning, complete + otherWaypoint + denyAll + closeGateway},
 		{"mesh-wide, with another team's Service", rule, lint.Warning, withOtherTeam + rootPolicy("pods", "") + closeCart},
 		{"pod IPs stay open", rule, lint.Warning, enrolled + waypointForAll + service + pod + denyAll + closeCart},
@@ -74,6 +75,7 @@ func TestPolicyForMetricsPort(t *testing.T) {
 	guarded := complete + admitWaypoint
 	onPods := func(all ...string) string { return shopPolicy("p", onCartPods+rules(all...)) }
 	metrics := onPods(to(`ports: ["9102"]`))
+	combined := onPods(from("principals: [cluster.local/ns/shop/sa/waypoint]"), to(`ports: ["9102"]`))
 	closeCart := shopPolicy("cart", onService+allowsWeb)
 	meshWide := func(policy string) string {
 		return strings.Replace(policy, "namespace: shop", "namespace: istio-system", 1)
@@ -83,6 +85,8 @@ func TestPolicyForMetricsPort(t *testing.T) {
 		{"any client", rule, "", guarded + metrics},
 		{"one client", rule, "", guarded + onPods(scraper)},
 		{"a condition on the port", rule, "", guarded + onPods(when("destination.port", `values: ["9102"]`))},
+		{"one policy with the waypoint's rule", rule, "", complete + combined},
+		{"a headless Service", rule, "", guarded + metrics + shopService("m", "", "clusterIP: None, ports: [{port: 9102}]")},
 		{"mesh-wide", rule, "", guarded + meshWide(metrics)},
 		{"a Service without a waypoint", rule, "", guarded + metrics + shopService("m", "istio.io/use-waypoint: none", "ports: [{port: 9102}]")},
 
@@ -98,6 +102,7 @@ func TestPolicyForMetricsPort(t *testing.T) {
 		{"a DENY", rule, lint.Warning, guarded + shopPolicy("p", onCartPods+"action: DENY, "+rules(scraper))},
 
 		{"the metrics port is no bypass", findingid.AroundWaypoint, "", guarded + closeCart + metrics},
+		{"nor is it in the waypoint's policy", findingid.AroundWaypoint, "", complete + closeCart + combined},
 		{"the application's port is one", findingid.AroundWaypoint, lint.Info, guarded + closeCart + onPods(to(`ports: ["8080"]`))},
 
 		{"another policy admits the waypoint", findingid.WaypointDenied, "", guarded + metrics},
@@ -105,6 +110,7 @@ func TestPolicyForMetricsPort(t *testing.T) {
 		{"the same for one client", findingid.WaypointDenied, lint.Error, complete + onPods(scraper)},
 		{"an annotation accepts that", findingid.WaypointDenied, "", complete + annotated},
 	})
+	lintRun{silent: findingid.WaypointDenied, disabled: rule}.check(t, []findingsCase{{complete + metrics, ""}})
 }
 
 // Many namespaces have a Gateway named waypoint.

@@ -57,7 +57,7 @@ func (l *linter) isDefaultDenyCompletedAt(p *lintedPolicy, waypoint istio.Object
 	}
 	for _, o := range l.destinationsBehind(waypoint) {
 		isInScope := o.Namespace == p.Namespace || p.Namespace == l.manifests.RootNamespace()
-		if isInScope && !targets.restricted[o] {
+		if isInScope && (!targets.restricted[o] || targets.open[o]) {
 			return false
 		}
 	}

@@ -3,6 +3,7 @@ package lint
 import (
 	"slices"
 	"strconv"
+	"sync"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
@@ -12,45 +13,44 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
-// This file recognizes policies for direct ports. A direct port is a port of a pod to
-// which no Service with a waypoint leads, such as a metrics port. Only a policy with a
-// selector can open it.
+// This file recognizes rules for direct ports. A direct port is a port of a pod to which
+// no Service with a waypoint leads, such as a metrics port. Only a policy with a selector
+// can open it.
 
-// findDirectPortPolicies marks the policies that open only direct ports.
-func (l *linter) findDirectPortPolicies() {
+// findDirectPortRules marks the rules that open only direct ports.
+func (l *linter) findDirectPortRules() {
 	closed := l.manifests.Mesh
-	closed.Policies = l.manifests.IstioPolicies()
+	closed.Policies = make([]istio.Policy, len(l.policies))
 	found := false
 	for i, p := range l.policies {
-		if l.opensOnlyDirectPorts(p) {
-			p.isForDirectPorts = true
-			closed.Policies[i] = withoutRules(closed.Policies[i])
-			found = true
-		}
+		p.directPortRules = l.directPortRules(p)
+		closed.Policies[i] = p.withoutDirectPortRules()
+		found = found || len(p.directPortRules) > 0
 	}
 	if found {
 		l.findEnforcersOfServicePorts = closed.Enforcements()
 	}
 }
 
-// opensOnlyDirectPorts reports whether p is an ALLOW policy with a selector, and each
-// of its rules is limited to direct ports.
-func (l *linter) opensOnlyDirectPorts(p *lintedPolicy) bool {
+// directPortRules returns the indexes of the rules of p that are limited to direct ports.
+// There are none unless p is an ALLOW policy with a selector.
+func (l *linter) directPortRules(p *lintedPolicy) map[int]bool {
 	labels := p.Spec.GetSelector().GetMatchLabels()
-	if !p.isAllow() || len(p.targetRefs) > 0 || len(labels) == 0 || len(p.expandedRules) == 0 {
-		return false
+	if !p.isAllow() || len(p.targetRefs) > 0 || len(labels) == 0 {
+		return nil
+	}
+	workloads := sync.OnceValue(func() []*istio.Workload { return l.selectedWorkloads(p.Namespace, labels) })
+	direct := map[int]bool{}
+	for _, r := range p.expandedRules {
+		direct[r.RuleIndex] = true
 	}
 	for _, r := range p.expandedRules {
-		if !slices.ContainsFunc(r.Constraints, listsPorts) {
-			return false
+		if !slices.ContainsFunc(r.Constraints, listsPorts) ||
+			slices.ContainsFunc(workloads(), func(w *istio.Workload) bool { return l.concernsWaypoint(&r, w) }) {
+			delete(direct, r.RuleIndex)
 		}
 	}
-	for _, w := range l.selectedWorkloads(p.Namespace, labels) {
-		if slices.ContainsFunc(p.expandedRules, func(r dnf.ExpandedRule) bool { return l.concernsWaypoint(&r, w) }) {
-			return false
-		}
-	}
-	return true
+	return direct
 }
 
 // selectedWorkloads returns the workloads that a policy in namespace selects with labels.
@@ -75,15 +75,16 @@ func (l *linter) concernsWaypoint(r *dnf.ExpandedRule, w *istio.Workload) bool {
 	if len(r.Constraints) > 1 && l.hasWaypointForPodIPs(w) {
 		return true
 	}
+	matches := func(port uint16) bool { return canMatchPort(r, strconv.Itoa(int(port))) }
 	for _, s := range l.manifests.ServicesOf(w) {
-		if s.Waypoint == nil && !s.WaypointUnknown {
+		if s.Headless || (s.Waypoint == nil && !s.WaypointUnknown) {
 			continue
 		}
 		for _, port := range s.Ports {
 			podPort := l.manifests.PodPort(s.Object, port.Number, w)
 			isUnknown := podPort == 0
 			// A rule that names the Service's port by mistake is meant for its clients too.
-			if isUnknown || canMatchPort(r, strconv.Itoa(int(podPort))) || canMatchPort(r, strconv.Itoa(int(port.Number))) {
+			if isUnknown || matches(podPort) || matches(port.Number) {
 				return true
 			}
 		}
@@ -91,11 +92,20 @@ func (l *linter) concernsWaypoint(r *dnf.ExpandedRule, w *istio.Workload) bool {
 	return false
 }
 
-// withoutRules returns the ALLOW policy p as it acts on the ports that its rules do not
-// name, where it denies whatever no other policy allows.
-func withoutRules(p istio.Policy) istio.Policy {
-	p.Spec = &securityv1beta1.AuthorizationPolicy{Selector: p.Spec.GetSelector()}
-	return p
+// withoutDirectPortRules returns p as it acts on the other ports. It still denies
+// whatever no rule allows, even if it has no rule left.
+func (p *lintedPolicy) withoutDirectPortRules() istio.Policy {
+	policy := p.Policy.Policy
+	if len(p.directPortRules) == 0 {
+		return policy
+	}
+	policy.Spec = &securityv1beta1.AuthorizationPolicy{Selector: p.Spec.GetSelector()}
+	for i, r := range p.Spec.GetRules() {
+		if !p.directPortRules[i] {
+			policy.Spec.Rules = append(policy.Spec.Rules, r)
+		}
+	}
+	return policy
 }
 
 // pitfallsAtServicePorts returns the pitfalls that p would have if no policy opened a
@@ -104,18 +114,15 @@ func (l *linter) pitfallsAtServicePorts(p *lintedPolicy, all []istio.Pitfall) []
 	if l.findEnforcersOfServicePorts == nil {
 		return all
 	}
-	policy := p.Policy.Policy
-	if p.isForDirectPorts {
-		policy = withoutRules(policy)
-	}
-	return l.findEnforcersOfServicePorts(&policy).Traps
+	return l.findEnforcersOfServicePorts(new(p.withoutDirectPortRules())).Traps
 }
 
 // pitfallsHiddenByDirectPorts returns the pitfalls of p that only atServicePorts has. The
 // main one is that a policy for a metrics port locks the waypoint out of the other ports.
-func pitfallsHiddenByDirectPorts(p *lintedPolicy, all, atServicePorts []istio.Pitfall) (hidden []istio.Pitfall) {
-	// An annotation may say that the policy that admits the waypoint is in other files.
-	mayLockOut := p.isForDirectPorts && !slices.Contains(p.disabledLintRules, findingid.SelectorBehindWaypoint)
+func (l *linter) pitfallsHiddenByDirectPorts(p *lintedPolicy, all, atServicePorts []istio.Pitfall) []istio.Pitfall {
+	// Whoever has accepted the selector may admit the waypoint in other files.
+	mayLockOut := len(p.directPortRules) > 0 && l.isEnabledFor(p, findingid.SelectorBehindWaypoint)
+	var hidden []istio.Pitfall
 	for _, t := range atServicePorts {
 		matters := t.ID == findingid.AroundWaypoint || (t.ID == findingid.WaypointDenied && mayLockOut)
 		if matters && !slices.Contains(all, t) {

@@ -412,7 +412,9 @@ func TestUnsendableCheckDoesNotFailOpen(t *testing.T) {
 func TestLargeBodyDoesNotFailOpen(t *testing.T) {
 	const size = 16 << 20 // more than the kernel buffers, and than gRPC accepts
 	config := fmt.Sprintf(`,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":%d}`, size)
-	closing := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
+	closing := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusUnauthorized)
+	})
 	stalling := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()
 		if err != nil {
