@@ -189,6 +189,10 @@ func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) 
 	if a.Value != want {
 		t.Errorf("Gateway %s: address = %q, want %q", g.Name, a.Value, want)
 	}
+	if network, ok := g.Labels["topology.istio.io/network"]; ok {
+		t.Errorf("Gateway %s has an address and the label of network %s, so istiod takes it for an east-west gateway",
+			g.Name, network)
+	}
 	ports := map[string]string{}
 	for _, p := range s.Spec.Ports {
 		ports[p.Name] = fmt.Sprintf("%d %s %s", p.Port, p.Protocol, *p.AppProtocol)

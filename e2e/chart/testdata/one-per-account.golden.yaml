@@ -424,7 +424,6 @@ metadata:
     helm.sh/chart: waypoint-0.1.0
     istio.io/rev: canary
     istio.io/waypoint-for: workload
-    topology.istio.io/network: east
   annotations:
     gowaypoint.io/serves-service-account: reviews
 spec:
@@ -454,7 +453,6 @@ metadata:
     helm.sh/chart: waypoint-0.1.0
     istio.io/rev: canary
     istio.io/waypoint-for: all
-    topology.istio.io/network: east
   annotations:
     gowaypoint.io/serves-service-account: ratings
 spec:

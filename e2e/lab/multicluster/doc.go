@@ -4,8 +4,9 @@
 //	sudo make multicluster
 //
 // All scenarios run twice: with Envoy as the gateway of both clusters, and then
-// with gowaypoint. The waypoints always run gowaypoint. The environment variables
-// of package lab apply, so GOWAYPOINT_LAB_ZTUNNEL selects a real ztunnel.
+// with gowaypoint. The waypoints always run gowaypoint. A last test installs the
+// Helm chart in both clusters. The environment variables of package lab apply, so
+// GOWAYPOINT_LAB_ZTUNNEL selects a real ztunnel.
 //
 // Three things hide a broken path to the other cluster:
 //   - Retries, while a local pod is ready. Scale the local pods to 0.

@@ -82,6 +82,7 @@ func TestTwoClusters(t *testing.T) {
 		}
 		m.switchGateways(t, "envoy")
 	})
+	t.Run("chart", m.testChart) // last, because it replaces the waypoints
 	for _, name := range slices.Sorted(maps.Keys(m.lost)) {
 		t.Logf("lost requests, %s: %v", name, m.lost[name])
 	}
