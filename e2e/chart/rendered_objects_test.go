@@ -20,6 +20,8 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/charts"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
@@ -66,6 +68,28 @@ func TestExamplesMatchGolden(t *testing.T) {
 			got := strings.Join(r.Manifests, "\n---\n") + "\n---\n# NOTES\n" +
 				regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(r.Notes), "# ") + "\n"
 			golden.Check(t, filepath.Join("testdata", name+".golden.yaml"), got)
+		})
+	}
+}
+
+// TestPolicyToolsFindIdentityOfPods verifies that "waypoint authz" gives each waypoint
+// of each example the service account with which its pods run.
+func TestPolicyToolsFindIdentityOfPods(t *testing.T) {
+	for name, values := range exampleValues(t) {
+		t.Run(name, func(t *testing.T) {
+			r, objects := mustRender(t, values)
+			file := manifest.SourceFile{Name: name + ".yaml", Data: []byte(strings.Join(r.Manifests, "\n---\n"))}
+			set, err := manifest.Read([]manifest.SourceFile{file}, manifest.Options{})
+			testutil.NoError(t, err)
+			if len(set.Mesh.Gateways) != len(objects.Deployments) {
+				t.Fatalf("the tools found the Gateways %v, want %d", set.Mesh.Gateways, len(objects.Deployments))
+			}
+			for key, d := range objects.Deployments {
+				got := set.WaypointPrincipal(istio.Object{Kind: "Gateway", Namespace: d.Namespace, Name: d.Name})
+				if want := set.Principal(d.Namespace, d.Spec.Template.Spec.ServiceAccountName); got != want {
+					t.Errorf("identity of waypoint %s = %s, want %s", key, got, want)
+				}
+			}
 		})
 	}
 }

@@ -454,6 +454,7 @@ metadata:
     istio.io/rev: canary
     istio.io/waypoint-for: all
   annotations:
+    gateway.istio.io/service-account: ratings-proxy
     gowaypoint.io/serves-service-account: ratings
 spec:
   gatewayClassName: istio-waypoint

@@ -246,6 +246,7 @@ metadata:
     team: mesh
   annotations:
     example.org/ticket: MESH-7
+    gateway.istio.io/service-account: mesh-waypoint
 spec:
   gatewayClassName: istio-waypoint
   # An address of type Hostname stops istiod from creating the Deployment. With no address or an IP
