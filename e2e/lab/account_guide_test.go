@@ -97,7 +97,7 @@ func (mt *meshTest) testAccountGuide(ctx context.Context, t *testing.T) {
 				testutil.NoError(a.t, denied.check(false))
 			}
 			testutil.Within(a.t, 30*time.Second, func() error { return admitted.check(true) })
-			if out := a.run("w status --wait 30s", 0); strings.Contains(out, "enforces no AuthorizationPolicy") {
+			if out := a.run("w status --wait 30s", 0); strings.Contains(out, "enforces no ALLOW policy") {
 				a.t.Error("status warns that the waypoint lets every client in")
 			}
 		})

@@ -332,7 +332,7 @@ rejections() {
 
 // podsAdmitWaypoint follows the hint of status for pods that deny their first waypoint.
 func (a *accountTest) podsAdmitWaypoint() {
-	const warning = "warn the waypoint enforces no AuthorizationPolicy for Service admitted/cart."
+	const warning = "warn the waypoint enforces no ALLOW policy for Service admitted/cart."
 	a.run(`pods ALLOW "principals: [cluster.local/ns/web/sa/front]"; enroll`, 0)
 	a.run("w status", 1, "Admit the principal cluster.local/ns/admitted/sa/waypoint", "first copy their policies' rules")
 	a.run(`pods ALLOW "principals: [cluster.local/ns/web/sa/front, cluster.local/ns/$NS/sa/waypoint]"`, 0)

@@ -182,7 +182,7 @@ func scrapeOfCart() Request {
 
 // openWaypointWarning starts the warning of "waypoint status" about Services that
 // the waypoint opens to every client.
-const openWaypointWarning = "the waypoint enforces no AuthorizationPolicy for "
+const openWaypointWarning = "the waypoint enforces no ALLOW policy for "
 
 // skippedOpenCheck matches the messages that take the place of that warning.
 var skippedOpenCheck = regexp.MustCompile(

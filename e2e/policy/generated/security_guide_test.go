@@ -7,8 +7,8 @@ import (
 )
 
 // TestSecurityGuide requires a JWT and prevents waypoint bypass as the guide says.
-// No HTTP request or gRPC call without a token may then reach the application, but
-// Prometheus must still reach the metrics port.
+// No HTTP request or gRPC call without a token may then reach the application, nor
+// may a stranger's TCP connection, but Prometheus must still reach the metrics port.
 func TestSecurityGuide(t *testing.T) {
 	t.Parallel()
 	const ingress = "Gateway/web/ingress"
@@ -40,11 +40,17 @@ func TestSecurityGuide(t *testing.T) {
 	expect(t, "without the policy for metrics", m, nil, []Request{scrapeOfCart()})
 	m = withAll(m, g.objects(t, "AuthorizationPolicy/shop/cart-metrics")...)
 	admitted := withToken(append(calls([]string{frontClient}, cartService, secondService), get(ingress, cartService)))
-	// As the guide says, the Services' TCP ports stay open to clients in the mesh.
-	denied := slices.DeleteFunc(everything, func(r Request) bool {
-		return r.TCP && r.Client == ambientStranger && r.Target != cartPod
+	// As the guide says, the Services' TCP ports stay open to clients in the mesh
+	// until a second rule closes them.
+	toTCPPorts := slices.DeleteFunc(calls([]string{ambientStranger}, cartService, secondService), func(r Request) bool { return !r.TCP })
+	expect(t, "without a rule for TCP", m, toTCPPorts, nil)
+	expectOpen(t, "without a rule for TCP", m, "Service shop/cart", "Service shop/cart-v1")
+	policies[1].Map("spec")["rules"] = append(policies[1].Get("spec.rules").([]any), map[string]any{
+		"from": []any{Object{"source": Object{"notPrincipals": []any{"cluster.local/ns/web/sa/front"}}}},
+		"to":   []any{Object{"operation": Object{"ports": []any{"5432"}}}},
 	})
-	expect(t, "at the end", m, append(admitted, scrapeOfCart()), denied)
+	m = m.With(policies[1])
+	expect(t, "at the end", m, append(admitted, scrapeOfCart()), everything)
 	expectOpen(t, "at the end", m)
 
 	// The guide's last paragraph on bypass is about a waypoint for pod IPs.
@@ -61,6 +67,6 @@ func TestSecurityGuide(t *testing.T) {
 		}
 		m = m.With(o)
 	}
-	expect(t, "with policies on the Gateway", m, admitted, withoutTCP(denied))
+	expect(t, "with policies on the Gateway", m, admitted, everything)
 	expectOpen(t, "with policies on the Gateway", m)
 }
