@@ -138,6 +138,8 @@ func (mt *meshTest) testAccounts(ctx context.Context, t *testing.T) {
 		"held-move":      (*accountTest).heldServiceStays,
 		"held-envoy":     (*accountTest).envoyWithRejectedListener,
 		"admitted":       (*accountTest).podsAdmitWaypoint,
+		"routed":         (*accountTest).backendOfOtherAccount,
+		"routed-away":    (*accountTest).backendInOtherNamespace,
 	} {
 		t.Run(namespace, func(t *testing.T) { test(mt.newAccountTest(ctx, t, namespace)) })
 	}

@@ -38,7 +38,8 @@
 //   - A Service with a canary splits its traffic between that and its primary
 //     waypoint. A model has only one of the two, so there is one for each side.
 //   - The fallback is the waypoint that gets the traffic that has not moved, and to
-//     which a rollback returns. A handover configures both before the traffic moves.
+//     which a rollback returns. A handover configures both before the traffic moves,
+//     which takes a restart if a route has a backend that stays (route_backends.go).
 //   - The members of a service account are its pods and their Services. A stray is a
 //     member that does not use the account's waypoint, and a repair is the command
 //     that moves it there. Siblings are Services that select the same pods.

@@ -32,10 +32,8 @@ func (sn *Snapshot) newHoldCheck(e *Effects) *holdCheck {
 // checkRestarts reports the configuration that is lost when steps restart a
 // waypoint. If isRollback is true, the steps may replace pods that fail already.
 func (c *holdCheck) checkRestarts(steps []KubectlStep, isRollback bool) {
-	for i := range steps {
-		if steps[i].restartsWaypoint() {
-			c.checkRestart(&steps[i], isRollback)
-		}
+	for _, r := range findRestarts(steps) {
+		c.checkRestart(r, isRollback)
 	}
 }
 
@@ -43,10 +41,8 @@ func (c *holdCheck) checkRestarts(steps []KubectlStep, isRollback bool) {
 // moves. Unlike switch, these commands do not run preflight on an Envoy.
 func (c *holdCheck) checkRollout(steps []KubectlStep, moves []move) {
 	c.checkRestarts(steps, false)
-	for i := range steps {
-		if steps[i].restartsWaypoint() {
-			c.checkEnvoy(waypointRef{steps[i].target.namespace(), steps[i].target.Metadata.Name})
-		}
+	for _, r := range findRestarts(steps) {
+		c.checkEnvoy(r.waypoint)
 	}
 	for _, m := range moves {
 		if m.from != noWaypoint {
@@ -85,16 +81,14 @@ func (c *holdCheck) checkEnvoy(w waypointRef) {
 	}
 }
 
-func (c *holdCheck) checkRestart(step *KubectlStep, isRollback bool) {
-	w := waypointRef{step.target.namespace(), step.target.Metadata.Name}
-	from, to := step.target.podInputs().image, step.editedTarget().podInputs().image
+func (c *holdCheck) checkRestart(r *restart, isRollback bool) {
 	isEnded := func(p *proxyStatus, _ *problems.Problem) bool {
 		// Undoing a rollout that is stuck keeps the pods from before it.
-		staysInPlace := p.image == to && from != to
+		staysInPlace := r.newImage != nil && p.image == *r.newImage
 		return !staysInPlace
 	}
-	if c.addHolds(w, isRollback, isEnded) {
-		addOnce(&c.Unsafe, "this change would replace the pods of waypoint %s, and only they have the earlier configuration", w)
+	if c.addHolds(r.waypoint, isRollback, isEnded) {
+		addOnce(&c.Unsafe, "this change would replace the pods of waypoint %s, and only they have the earlier configuration", r.waypoint)
 	}
 }
 

@@ -1,32 +1,57 @@
 package rollout
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"reflect"
 )
 
-// RestartNotes returns a note for each running waypoint whose pods istiod will
-// replace because of steps.
+// A restart is the replacement of a waypoint's pods.
+type restart struct {
+	waypoint waypointRef
+	reason   string // completes "because"
+	// newImage is the image that the Gateway requests instead of its current one.
+	// It is nil if the image stays.
+	newImage *string
+}
+
+// RestartNotes returns a note for each waypoint whose pods will be replaced because
+// of steps.
 func RestartNotes(steps []KubectlStep) (notes []string) {
-	for i := range steps {
-		if g := steps[i].target; steps[i].restartsWaypoint() {
-			w := waypointRef{g.namespace(), g.Metadata.Name}
-			addOnce(&notes, "waypoint %s will restart because its Gateway changes, which resets its streams and TCP sessions after the drain time", w)
-		}
+	for _, r := range findRestarts(steps) {
+		addOnce(&notes, "waypoint %s will restart because %s; that resets its streams and TCP sessions after the drain time",
+			r.waypoint, r.reason)
 	}
 	return notes
 }
 
-// restartsWaypoint reports whether istiod replaces a waypoint's pods because of s.
-func (s *KubectlStep) restartsWaypoint() bool {
+// findRestarts returns the restarts that steps request, or cause by editing a Gateway.
+func findRestarts(steps []KubectlStep) (all []*restart) {
+	for i := range steps {
+		if r := cmp.Or(steps[i].restart, steps[i].restartByIstiod()); r != nil {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// restartByIstiod returns nil unless istiod replaces a waypoint's pods because of s.
+func (s *KubectlStep) restartByIstiod() *restart {
 	g := s.target
 	isManagedGateway := g != nil && g.Kind == "Gateway" && !g.isManualGateway()
 	if !isManagedGateway || s.patch == nil {
-		return false
+		return nil
 	}
 	edited := s.editedTarget()
-	return edited != nil && !edited.podInputs().equal(g.podInputs())
+	if edited == nil || edited.podInputs().equal(g.podInputs()) {
+		return nil
+	}
+	r := &restart{waypoint: waypointRef{g.namespace(), g.Metadata.Name}, reason: "its Gateway changes"}
+	if image := edited.podInputs().image; image != g.podInputs().image {
+		r.newImage = &image
+	}
+	return r
 }
 
 // editedTarget returns the target of s after the step, or nil if s deletes it.

@@ -26,9 +26,12 @@ func (o *kubeObject) podSelector() map[string]string {
 }
 
 // parent returns the object that ref, a parentRef of the route o, names.
-func (o *kubeObject) parent(ref any) istio.Object {
+func (o *kubeObject) parent(ref any) istio.Object { return o.referent(ref, "Gateway") }
+
+// referent returns the object that ref, a reference in the route o, names.
+func (o *kubeObject) referent(ref any, defaultKind string) istio.Object {
 	return istio.Object{
-		Kind:      cmp.Or(stringAt(ref, "kind"), "Gateway"),
+		Kind:      cmp.Or(stringAt(ref, "kind"), defaultKind),
 		Namespace: cmp.Or(stringAt(ref, "namespace"), o.namespace()),
 		Name:      stringAt(ref, "name"),
 	}

@@ -23,8 +23,12 @@ const propagationDelay = 2 * time.Second
 // is configured for the Service but receives no traffic. Istio versions before
 // 1.31 lack the feature, so the steps have no effect there.
 type handover struct {
-	setupSteps []KubectlStep // configure the waypoint that gains traffic
-	shiftSteps []KubectlStep // move the traffic while both waypoints are configured
+	// leftBehind is the result of [Snapshot.backendsLeftBehind].
+	leftBehind map[*kubeObject]string
+
+	setupSteps   []KubectlStep // configure the waypoint that gains traffic
+	restartSteps []KubectlStep // give it the backends that istiod has left out
+	shiftSteps   []KubectlStep // move the traffic while both waypoints are configured
 }
 
 // addService adds to h the steps that safely shift percent of the
@@ -39,7 +43,11 @@ func (h *handover) addService(
 	fallback := sn.fallbackWaypoint(s, newWaypoint)
 	_, inheritsCanary := sn.Namespace.Metadata.Labels[canaryLabel]
 	isOtherCanary := hasCanary && canary != newWaypoint && !s.isRollingBack(newWaypoint, fallback)
-	if !sn.hasGateway(fallback) || inheritsCanary || isOtherCanary {
+	reason, needsRestart := h.leftBehind[s]
+	canSwapRoles := sn.hasGateway(fallback) && !inheritsCanary
+	// A split sets the canary label even without a handover.
+	splitNeedsRestart := needsRestart && isSplit(percent)
+	if isOtherCanary || (!canSwapRoles && !splitNeedsRestart) {
 		return s
 	}
 	state := s.decode()
@@ -66,7 +74,10 @@ func (h *handover) addService(
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
 	case own != newWaypoint && (hasCanary || percent != 0):
-		if !hasCanary {
+		if needsRestart && percent > 0 {
+			prepare(newWaypoint) // an existing label may have an invalid weight
+			h.restartSteps = sn.restartSteps(newWaypoint, reason)
+		} else if !hasCanary {
 			prepare(newWaypoint)
 		}
 		if !isSplit(percent) {
@@ -77,11 +88,11 @@ func (h *handover) addService(
 }
 
 // steps returns all planned steps for moving Services between
-// waypoints, in two phases. The first phase makes istiod configure the
-// receiving waypoint, and the second shifts the traffic to it. Each phase ends
-// with a pause for the configuration to propagate.
+// waypoints, in phases. The first makes istiod configure the receiving waypoint,
+// the second restarts that if necessary, and the last shifts the traffic to it.
+// Each phase ends with a pause for the configuration to propagate.
 func (h *handover) steps() (steps []KubectlStep) {
-	for _, phase := range [][]KubectlStep{h.setupSteps, h.shiftSteps} {
+	for _, phase := range [][]KubectlStep{h.setupSteps, h.restartSteps, h.shiftSteps} {
 		if len(phase) > 0 {
 			steps = slices.Concat(steps, phase, []KubectlStep{sleepStep(propagationDelay)})
 		}
