@@ -12,7 +12,9 @@ import (
 const moveFunctions = `
 start() { w apply --service-account $1 --image $IMAGE --canary $2 --yes; }
 canary() { w canary $1 --service-account cart --yes; }
-restarted() { k get deployment $1 -o jsonpath='{.spec.template.metadata.annotations.kubectl\.kubernetes\.io/restartedAt}'; }
+restarted() {
+	k get deployment $1 -o jsonpath='{.spec.template.metadata.annotations.kubectl\.kubernetes\.io/restartedAt}'
+}
 `
 
 // movingRequestsPerSecond is low enough for a new connection per request, and so

@@ -42,7 +42,8 @@ func TestSecurityGuide(t *testing.T) {
 	admitted := withToken(append(calls([]string{frontClient}, cartService, secondService), get(ingress, cartService)))
 	// As the guide says, the Services' TCP ports stay open to clients in the mesh
 	// until a second rule closes them.
-	toTCPPorts := slices.DeleteFunc(calls([]string{ambientStranger}, cartService, secondService), func(r Request) bool { return !r.TCP })
+	toServices := calls([]string{ambientStranger}, cartService, secondService)
+	toTCPPorts := slices.DeleteFunc(toServices, func(r Request) bool { return !r.TCP })
 	expect(t, "without a rule for TCP", m, toTCPPorts, nil)
 	expectOpen(t, "without a rule for TCP", m, "Service shop/cart", "Service shop/cart-v1")
 	policies[1].Map("spec")["rules"] = append(policies[1].Get("spec.rules").([]any), map[string]any{
