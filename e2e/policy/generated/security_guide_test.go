@@ -53,6 +53,7 @@ func TestSecurityGuide(t *testing.T) {
 	m = m.With(policies[1])
 	expect(t, "at the end", m, append(admitted, scrapeOfCart()), everything)
 	expectOpen(t, "at the end", m)
+	g.expectCleanLint(t, "at the end", m)
 
 	// The guide's last paragraph on bypass is about a waypoint for pod IPs.
 	m = m.With(newWaypoint("all"))
@@ -70,4 +71,5 @@ func TestSecurityGuide(t *testing.T) {
 	}
 	expect(t, "with policies on the Gateway", m, admitted, everything)
 	expectOpen(t, "with policies on the Gateway", m)
+	g.expectCleanLint(t, "with policies on the Gateway", m)
 }
