@@ -7,8 +7,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -126,5 +129,37 @@ status: {phase: Succeeded, podIP: 10.244.1.1}
 		check(1, "Service/shop/cart", "80", "finished")
 		check(direct, "Deployment/shop/cart", "8080", "front")
 		expectAuthzOutput(t, 0, "51 allowed", "replay", "-f", input, "-f", policies, log)
+	}
+}
+
+func TestReadySaysHowFarBackItLooked(t *testing.T) {
+	// This Prometheus keeps ten days.
+	oldest := time.Now().Add(-10*24*time.Hour + time.Hour).Unix()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var samples []string
+		start, _ := strconv.ParseInt(r.FormValue("start"), 10, 64)
+		end, _ := strconv.ParseInt(r.FormValue("end"), 10, 64)
+		for at := start; at <= end; at += 24 * 3600 {
+			if at >= oldest+24*3600 && strings.Contains(r.FormValue("query"), "istio_build") {
+				samples = append(samples, fmt.Sprintf(`[%d,"1"]`, at))
+			}
+		}
+		result := ""
+		if samples != nil {
+			result = `{"metric":{},"values":[` + strings.Join(samples, ",") + `]}`
+		}
+		fmt.Fprintf(w, `{"status":"success","data":{"resultType":"matrix","result":[%s]}}`, result)
+	}))
+	defer server.Close()
+	mesh := tempFile(t, "mesh.yaml", waypointMeshYAML+allowOnlyWaypointYAML)
+	ready := []string{"ready", "-f", mesh, "--prometheus", server.URL, "--step", "1d", "--stable-for", "2d", "--since"}
+
+	out, _ := runAuthz(t, append(ready, "90d")...)
+	// The period is rounded down to whole steps, whose edges depend on the time of day.
+	if !regexp.MustCompile(`looked back only [89]d instead of 90d\.\n.* idle for the last [89]d\.`).MatchString(out) {
+		t.Errorf("with --since 90d, want the period that Prometheus keeps in:\n%s", out)
+	}
+	if out, _ := runAuthz(t, append(ready, "5d")...); strings.Contains(out, "looked back") || !strings.Contains(out, "idle for the last 5d") {
+		t.Errorf("with --since 5d, want that period in:\n%s", out)
 	}
 }

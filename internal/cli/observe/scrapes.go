@@ -111,6 +111,20 @@ func (h *CallHistory) addPolicyVersions(s *model.SampleStream) {
 	p.versions[target][key] = h.mark(p.versions[target][key], s, 0)
 }
 
+// unlabeledTargets returns the targets whose current dry-run series do not name their pod.
+// It omits those that another scrape job reports with the labels.
+func (h *CallHistory) unlabeledTargets() []policyTarget {
+	unnamed := h.proxy("")
+	return slices.DeleteFunc(slices.Collect(maps.Keys(unnamed.versions)), func(target policyTarget) bool {
+		for _, p := range h.proxies {
+			if p != unnamed && p.versions[target] != nil {
+				return true
+			}
+		}
+		return unnamed.currentVersions(target) == nil
+	})
+}
+
 // twiceSince reports whether has is true for two consecutive steps of h, from the
 // given one on. A single step can be a pod that starts or stops at its edge.
 func (h *CallHistory) twiceSince(step int, has func(step int) bool) bool {
