@@ -17,7 +17,8 @@ type manifestLookupTables struct {
 	serviceNamespaces  map[string]bool
 	policyIndexByName  map[string]int
 	policiesByScope    map[AttachmentScope][]int
-	selectorPolicies   map[string][]int // those without targetRefs, by namespace
+	selectorPolicies   map[string][]int                 // those without targetRefs, by namespace
+	selectorsByValue   map[labelKey][]map[string]string // the keys have no name
 	workloads          map[string][]int
 	workloadsByLabel   map[labelKey][]int
 	servicesBySelector map[labelKey][]int
@@ -57,6 +58,7 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 		x.policyIndexByName = map[string]int{}
 		x.policiesByScope = map[AttachmentScope][]int{}
 		x.selectorPolicies = map[string][]int{}
+		x.selectorsByValue = map[labelKey][]map[string]string{}
 		x.workloads = map[string][]int{}
 		x.serviceNamespaces = map[string]bool{}
 		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // the first definition of a name wins
@@ -84,6 +86,8 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 				indexesByLabel := AttachmentScope{Object: workloadObject(p.Namespace, "")}
 				for k, v := range p.Spec.GetSelector().GetMatchLabels() {
 					indexesByLabel.RequiredPodLabel = max(indexesByLabel.RequiredPodLabel, k+"="+v)
+					key := labelKey{namespace: p.Namespace, value: v}
+					x.selectorsByValue[key] = append(x.selectorsByValue[key], p.Spec.GetSelector().GetMatchLabels())
 				}
 				x.policiesByScope[indexesByLabel] = append(x.policiesByScope[indexesByLabel], i)
 			}
@@ -250,6 +254,23 @@ func (s *Set) ServicesOf(w *istio.Workload) []*istio.Service {
 		}
 	}
 	return out
+}
+
+// LikelyPodLabels returns the labels of each kind of pod that service may select. If the
+// Service is missing, it returns the policies' selectors that have its name as a value.
+func (s *Set) LikelyPodLabels(service istio.Object) []map[string]string {
+	svc := s.Service(service)
+	switch {
+	case svc == nil && service.Kind == "Service":
+		return append(slices.Clip(s.lazyLookupTables().selectorsByValue[labelKey{namespace: service.Namespace, value: service.Name}]), nil)
+	case svc == nil || len(svc.Selector) == 0:
+		return nil
+	}
+	all := []map[string]string{svc.Selector}
+	for _, w := range s.WorkloadsWithLabels(svc.Namespace, svc.Selector) {
+		all = append(all, w.Labels)
+	}
+	return all
 }
 
 // HasServiceForPodLabels reports whether a Service in namespace has all of the

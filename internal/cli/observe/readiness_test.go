@@ -122,6 +122,7 @@ func TestCheck(t *testing.T) {
 	const (
 		batch   = " source_principal=web/batch"
 		second  = " pod=waypoint-6f-b"
+		noPod   = " namespace= pod="
 		toWeb   = " destination_service=web.shop.svc.cluster.local destination_workload=web"
 		toEntry = " destination_service=a.example destination_workload=unknown"
 		entry   = "---\n{apiVersion: networking.istio.io/v1, kind: ServiceEntry, metadata: {name: e, namespace: shop}, " +
@@ -182,6 +183,14 @@ func TestCheck(t *testing.T) {
 		{name: "last step is not scraped yet", input: byClient, series: list{"scrape @0-18", "http"}, want: "cart READY 1"},
 		{name: "replica fails one scrape", input: byClient, series: with(standard, "down @16-16"+second), want: "cart READY 1"},
 		{name: "replica keeps failing", input: byClient, series: with(standard, "down @16-17"+second), want: "cart CANNOT TELL 1 gap", text: "pod waypoint-6f-b"},
+		{
+			name: "dry-run series without pod labels", input: byClient,
+			series: list{"scrape" + noPod, "http" + noPod, "policies" + noPod, "measured dry_run_result=denied" + batch + noPod},
+			want:   "cart CANNOT TELL 1 labels", text: "lack the labels namespace and pod",
+		},
+		{name: "standard series without pod labels", input: byClient, series: list{"scrape" + noPod, "http" + noPod}, want: "cart READY 1"},
+		{name: "second scrape job without pod labels", input: byClient, series: with(measured, "policies"+noPod, "measured"+noPod), want: "cart READY 1"},
+		{name: "another Service without pod labels", input: byClient, series: with(standard, "policies"+noPod+toFar), want: "cart READY 1"},
 		{name: "two clusters", input: byClient, series: with(standard, "scrape cluster=a", "scrape cluster=b"), want: "cart CANNOT TELL 1 incomplete"},
 		{name: "dropped label", input: byClient, series: list{"scrape", "http source_principal="}, want: "cart CANNOT TELL 0 labels"},
 		{name: "rule on methods", input: byMethod, series: standard, want: "cart CANNOT TELL 0 undecided", text: "depends on the method"},
@@ -374,7 +383,7 @@ func TestCheckAsksForWaypointLabel(t *testing.T) {
 		want         Status
 		wantsMessage bool
 	}{
-		{"the pods admit the waypoint", unlabeled + byPods, CannotTell, true},
+		{"the pods admit the waypoint", unlabeled + byPods, Ready, false},
 		{"the pods deny the waypoint", unlabeled + dryRun(onPods+fromFront), NotYet, true},
 		{"no Namespace or Gateway", cart + byPods, CannotTell, true},
 		{"the waypoint has a policy too", unlabeled + atBoth, Ready, false},
@@ -387,6 +396,9 @@ func TestCheckAsksForWaypointLabel(t *testing.T) {
 		got := formatMessages(r)
 		if !strings.Contains(got, "Service/shop/cart: "+string(c.want)) || strings.Contains(got, message) != c.wantsMessage {
 			t.Errorf("%s: want %s, and a request for the label = %t, got:\n%s", c.name, c.want, c.wantsMessage, got)
+		}
+		if c.input == unlabeled+byPods && !r.IsOpen("Service/shop/cart") {
+			t.Errorf("%s: open Services = %v, want cart, because nothing restricts the waypoint's clients", c.name, r.Open)
 		}
 	}
 }

@@ -1,0 +1,89 @@
+package proxypath
+
+import (
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
+)
+
+// Pods behind a waypoint often admit nothing else. Their policies then name the waypoint,
+// even if the input has neither its Gateway nor the label that selects it.
+
+// WaypointWithIdentity returns the waypoint that seems to have the given identity. A
+// waypoint's service account usually has the name of its Gateway. If that is not in set,
+// the name must contain "waypoint".
+func WaypointWithIdentity(set *manifest.Set, principal string) (w istio.Object, ok bool) {
+	p, _ := istioname.ParsePrincipal(principal) // the trust domain may be a wildcard
+	w = istio.Object{Namespace: p.Namespace, Name: p.ServiceAccount}
+	for _, g := range set.Gateways(w.Namespace) {
+		if g.Name == w.Name || (g.ServiceAccount != "" && g.ServiceAccount == w.Name) {
+			return istio.Object{Namespace: g.Namespace, Name: g.Name}, g.IsWaypoint()
+		}
+	}
+	return w, strings.Contains(w.Name, "waypoint") && !strings.Contains(w.Namespace+w.Name, "*")
+}
+
+// admittedWaypoints returns the waypoints that the ALLOW policies of the pods of service
+// name, and that it may use. Both sides of a diff count, so that they have the same cases.
+func (f *pathFinder) admittedWaypoints(service istio.Object) (all []istio.Object) {
+	set := f.manifests
+	if f.DefaultPodMode == istio.HasSidecar {
+		return nil
+	}
+	principals := admittedPrincipals(set, service)
+	if set.Counterpart != nil {
+		principals = append(principals, admittedPrincipals(set.Counterpart, service)...)
+	}
+	slices.Sort(principals)
+	for _, principal := range slices.Compact(principals) {
+		if w, ok := WaypointWithIdentity(set, principal); ok && set.MayServe(w, service.Namespace, "service") {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// casesForEnforcement returns the waypoints that may enforce the policies for service, if
+// the input defines none. It returns nil if the usual guess needs no correction.
+func (f *pathFinder) casesForEnforcement(service istio.Object, isTargeted bool) []waypointCase {
+	// A Service keeps its waypoint when an edit deletes its last policy.
+	if other := f.manifests.Counterpart; !isTargeted && (other == nil || !other.IsTargeted(service)) {
+		return nil
+	}
+	admitted := f.admittedWaypoints(service)
+	if len(admitted) == 0 || (isTargeted && slices.Contains(admitted, istio.Object{Namespace: service.Namespace, Name: "waypoint"})) {
+		return nil
+	}
+	return casesFor("the "+service.Kind+" uses", admitted)[1:] // The first case has no waypoint.
+}
+
+// admittedPrincipals returns the identities that the ALLOW policies of the pods of service list.
+func admittedPrincipals(set *manifest.Set, service istio.Object) (all []string) {
+	for _, labels := range set.LikelyPodLabels(service) {
+		pod := &istio.Workload{Namespace: service.Namespace, Labels: labels}
+		for _, p := range set.PoliciesFor(&istio.Target{RootNamespace: set.RootNamespace(), Workload: pod}) {
+			if p.Spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW || !mesh.Selects(p.Spec.GetSelector().GetMatchLabels(), labels) {
+				continue
+			}
+			for _, rule := range p.Spec.GetRules() {
+				for _, from := range rule.GetFrom() {
+					all = append(all, from.GetSource().GetPrincipals()...)
+					for _, account := range from.GetSource().GetServiceAccounts() {
+						namespace, name, isQualified := strings.Cut(account, "/")
+						if !isQualified {
+							namespace, name = p.Namespace, account
+						}
+						all = append(all, set.Principal(namespace, name))
+					}
+				}
+			}
+		}
+	}
+	return all
+}
