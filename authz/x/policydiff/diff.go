@@ -22,8 +22,9 @@ type DiffOptions struct {
 	Variant string
 	// AcceptedEdits lists the IDs of the uncompared edits that the user has reviewed.
 	AcceptedEdits []string
-	// NameWorkloads fills in [DecisionChange.Workloads].
-	NameWorkloads bool
+	// FromCluster is true if the inputs include a live cluster. They then need no guess about
+	// missing objects, and [DecisionChange.Workloads] is filled in.
+	FromCluster bool
 	// CountCoverage and MaxRequests are as in [Options].
 	CountCoverage bool
 	MaxRequests   int
@@ -42,6 +43,9 @@ type DiffReport struct {
 	ChangedPolicies int
 	// OldNames maps the name of each renamed destination to its old name.
 	OldNames map[string]string
+	// MaskedChanges names the destinations whose decisions the edited policies alone would
+	// change, in the variants in which no decision changes.
+	MaskedChanges []string
 	Compared
 	Uncompared
 }
@@ -112,11 +116,16 @@ func diffVariant(revisions Pair[revision], o DiffOptions) (*DiffReport, error) {
 	if err != nil {
 		return nil, err
 	}
+	masked, err := e.findMaskedChanges(&compared)
+	if err != nil {
+		return nil, err
+	}
 	return &DiffReport{
 		Variant:         o.Variant,
 		Manifests:       e.after.Set,
 		ChangedPolicies: len(e.changedPolicies),
 		OldNames:        e.oldNames,
+		MaskedChanges:   masked,
 		Compared:        compared,
 		Uncompared:      e.findUncompared(&compared),
 	}, nil

@@ -9,6 +9,7 @@
 //  1. Prepare the two revisions, and find the policies that differ (edit.go).
 //  2. List the destinations, with one task for each of their protocols (destinations.go).
 //  3. Compare each destination (differences.go). [Compare] does this for one.
+//     If nothing changes, compare the policies alone too (policies_alone.go).
 //  4. Find the edits that those comparisons do not cover (uncompared.go).
 //  5. Report variants with the same changes together (variants.go).
 //
@@ -41,6 +42,8 @@
 //     routes branch, or if the input leaves a fact open, such as the pods' data plane mode.
 //   - An outcome is a decision with its reason. A change is a group of requests that have
 //     the same old and the same new outcome. A difference holds the changes of a task.
+//   - A masked change appears only if the input is reduced to its policies. It may be real
+//     if the input lacks an object.
 //   - A bypass is a request that a route starts to send past its backend's policies.
 //   - An uncompared edit may change a decision without the comparison showing it. Its ID,
 //     such as edit:0123456789abcdef0123, lets the user accept it.

@@ -24,7 +24,8 @@ type revision struct {
 type edit struct {
 	before, after revision
 	options       DiffOptions
-	onlyAdditions bool // see [CompareAdditions]
+	onlyAdditions bool  // see [CompareAdditions]
+	whole         *edit // if e has only the policies of another edit
 
 	changedPolicies map[policyName]bool
 	oldNames        map[string]string // of the renamed destinations, by their new names
@@ -143,6 +144,9 @@ func (e *edit) policyRevision(r *revision, destination string, tcp bool) PolicyR
 	o := e.options.Options
 	o.TargetName = destination
 	o.TCP = tcp
+	if e.whole != nil && o.Waypoint == "" {
+		o.Waypoint = e.whole.labeledWaypoint(destination)
+	}
 	return PolicyRevision{Manifests: r.Set, PathOptions: r.normalization, Options: o}
 }
 

@@ -69,7 +69,7 @@ func newTaskBuilder(e *edit) *taskBuilder {
 	}
 	b.absent.Before = AbsentDestinations(before, after)
 	b.absent.After = AbsentDestinations(after, before)
-	if e.options.NameWorkloads {
+	if e.options.FromCluster {
 		b.workloads = Workloads(before, after)
 	}
 	return b
@@ -132,6 +132,7 @@ func (b *taskBuilder) trafficTo(destination istio.Object) []Traffic {
 		o.Workloads = b.workloads
 		o.FindBypasses = true
 		o.NameValues = !b.onlyAdditions
+		o.AssumeTokens = !b.onlyAdditions && !b.options.FromCluster
 		o.CountCoverage = b.options.CountCoverage
 		o.MaxRequests = b.options.MaxRequests
 	}

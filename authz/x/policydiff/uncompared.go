@@ -85,6 +85,9 @@ func (e *edit) findUncompared(c *Compared) Uncompared {
 		case r.err == nil:
 			u.addDestinationEdits(e, r.task)
 			u.addUnevaluatedObjects(e, r)
+			if r.difference.AssumesTokens && len(r.difference.Changes) > 0 {
+				u.assume(tokenAssumption)
+			}
 		case e.hasPolicies():
 			u.add("uncompared targets", r.notComparedError().Error(), e.digest())
 		default:

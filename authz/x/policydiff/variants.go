@@ -106,6 +106,10 @@ func groupVariants(reports []*DiffReport) (merged []*DiffReport) {
 		}
 		for _, r := range group {
 			report.Edits = withoutRepeats(slices.Concat(report.Edits, r.Edits))
+			report.MaskedChanges = slices.Compact(slices.Sorted(slices.Values(slices.Concat(report.MaskedChanges, r.MaskedChanges))))
+			if slices.Contains(r.Assumptions, tokenAssumption) {
+				report.assume(tokenAssumption)
+			}
 		}
 		report.Settings = settings
 		report.setMethod(isIncomplete)

@@ -122,7 +122,7 @@ func (m *Model) Gate(proxies []Proxy, port uint16, forwarded solver.View) (*solv
 			jwtsim.ForwardView(&seen, rules.JWTRules)
 			jwtsim.ForwardView(&forwarded, rules.JWTRules)
 			forwarded.TokenRemoved = append(slices.Clip(forwarded.TokenRemoved), -keepsToken)
-		case !jwtsim.VerifiesTokens(m.evaluator.Manifests, nil):
+		case !m.evaluator.verifiesTokens(rules):
 			seen.TokenRemoved = []solver.Formula{solver.True}
 		}
 		key := fmt.Sprintf("%p %#v", rules, seen)

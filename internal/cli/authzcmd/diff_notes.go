@@ -25,8 +25,21 @@ func (p *diffPrinter) describeMethod(scope string) string {
 		return p.Method
 	case len(p.disregarded) > 0:
 		return p.Method + scope + ", assuming that the disregarded objects have no effect"
+	case len(p.MaskedChanges) > 0:
+		return p.Method + scope + ", assuming that the input describes the whole mesh"
 	}
 	return p.Method + scope
+}
+
+// isMaskedResult reports whether the masked changes are the report's most important finding.
+func (p *diffPrinter) isMaskedResult() bool {
+	return len(p.MaskedChanges) > 0 && p.Status() == policydiff.StatusUnchanged
+}
+
+// describeMaskedChanges says where the policies alone differ, and what the input may lack.
+func (p *diffPrinter) describeMaskedChanges() string {
+	return "the edited policies alone would change decisions for " + lint.EscapeControlChars(abbreviate(p.MaskedChanges)) +
+		"; add any Namespace, Gateway, Service, workload, route, RequestAuthentication or istio.io/use-waypoint label that the input lacks, or use --cluster"
 }
 
 // describeEdits returns a line for each removed or renamed destination whose decisions
@@ -108,6 +121,9 @@ func (p *diffPrinter) describeUncompared() []string {
 			line += "; to accept this edit after a review, pass --disregard " + e.ID
 		}
 		lines = append(lines, line)
+	}
+	if len(p.MaskedChanges) > 0 && p.HasChanges() {
+		lines = append(lines, "in a variant without decision changes, "+p.describeMaskedChanges())
 	}
 	lines = append(lines, p.Files.Notes...)
 	if len(p.Settings) > 0 {

@@ -295,8 +295,11 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 				r, _ := runCommandAndDecodeCheckResult(cc.t, append([]string{
 					"authz", "check", "-o", "json", "-f", file, "--for", cc.generatedRequest.TargetResource,
 				}, c.Flags...))
+				// Both commands must explain why they differ about a token.
+				isExplained := strings.Contains(out, "assuming that a RequestAuthentication outside the input") &&
+					strings.Contains(strings.Join(r.Notes, "\n"), "the token is ignored")
 				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
-					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want && !dependsOnAddress(r) {
+					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want && !dependsOnAddress(r) && !isExplained {
 					cc.failWithDecisionMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
 				}
 			}
