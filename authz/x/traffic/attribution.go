@@ -18,11 +18,17 @@ type Attribution struct {
 	// responding lists the Services with a route that has no backend, and opaque
 	// those with a route that the model does not understand.
 	responding, opaque []istio.Object
+	// routesTo names the routes behind routedFrom. Its zero key has those behind opaque.
+	routesTo map[istio.Object][]string
 }
 
 // NewAttribution returns the Attribution for the routes in set.
 func NewAttribution(set *manifest.Set) *Attribution {
-	a := &Attribution{set: set, routedFrom: map[istio.Object][]istio.Object{}}
+	a := &Attribution{
+		set:        set,
+		routedFrom: map[istio.Object][]istio.Object{},
+		routesTo:   map[istio.Object][]string{},
+	}
 	for i := range set.Mesh.Services {
 		s := set.Mesh.Services[i].Object
 		for _, route := range set.MeshRoutes(s) {
@@ -34,14 +40,16 @@ func NewAttribution(set *manifest.Set) *Attribution {
 					if to, ok := set.ServiceForHost(b.Host, route.Namespace); ok && !sameObject(to, s) {
 						to.Group = ""
 						a.routedFrom[to] = appendOnce(a.routedFrom[to], s)
+						a.routesTo[to] = appendOnce(a.routesTo[to], route.Kind+" "+route.Namespace+"/"+route.Name)
 					}
 				}
 			}
 		}
-		if slices.ContainsFunc(set.UnknownsFor(manifest.AtRouter, s), func(u *manifest.Unknown) bool {
-			return strings.HasSuffix(u.Kind, "Route") || u.Kind == "VirtualService"
-		}) {
-			a.opaque = append(a.opaque, s)
+		for _, u := range set.UnknownsFor(manifest.AtRouter, s) {
+			if strings.HasSuffix(u.Kind, "Route") || u.Kind == "VirtualService" {
+				a.opaque = appendOnce(a.opaque, s)
+				a.routesTo[istio.Object{}] = appendOnce(a.routesTo[istio.Object{}], u.Kind+" "+u.Namespace+"/"+u.Name)
+			}
 		}
 	}
 	return a
@@ -49,7 +57,7 @@ func NewAttribution(set *manifest.Set) *Attribution {
 
 func sameObject(a, b istio.Object) bool { return manifest.ObjectName(a) == manifest.ObjectName(b) }
 
-func appendOnce(list []istio.Object, o istio.Object) []istio.Object {
+func appendOnce[T comparable](list []T, o T) []T {
 	if slices.Contains(list, o) {
 		return list
 	}

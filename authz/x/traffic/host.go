@@ -43,6 +43,26 @@ func (r *LogReader) restoreOriginallyCalledService(e *LogEntry) {
 	}
 }
 
+// recognizeRouteAtWaypoint corrects e if its outbound cluster is that of a waypoint, which
+// has one for a route's backend that does not use it. A sidecar would not log the client's
+// identity, and the clients of a gateway do not name a Service.
+func (e *LogEntry) recognizeRouteAtWaypoint() {
+	if !e.loggedByClientProxy || e.ClientIdentity == "" {
+		return
+	}
+	called := qualifyServiceHost(e.Host, e.ServiceHost)
+	if called == "" || called == e.ServiceHost {
+		return
+	}
+	e.loggedByClientProxy = false
+	e.atWaypoint = true
+	e.hostFromRoute = true
+	if !e.DestinationIP.IsValid() { // Otherwise, the address is better evidence.
+		e.ServiceHost = called
+		e.Port = e.dialedPort
+	}
+}
+
 // qualifyServiceHost returns the fully qualified Service name that host denotes
 // for a client in the same namespace as nearbyService. The host can be cart,
 // cart.shop, cart.shop.svc or the full name. The result is "" for any other

@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // Services are often enrolled in a waypoint with kubectl or istioctl, so their manifests
@@ -59,6 +60,8 @@ func (e *LogEntry) possibleWaypoints(set *manifest.Set, service istio.Object) []
 		return []istio.Object{{Namespace: namespace, Name: name}}
 	case len(all) == 0:
 		return []istio.Object{{Namespace: service.Namespace, Name: "waypoint"}} // istioctl's default name
+	case isNamed:
+		return append(all, istio.Object{Namespace: namespace, Name: name}) // a command may have created it
 	}
 	return all
 }
@@ -113,10 +116,12 @@ func (pg *PolicyGenerator) CheckWaypoints(policies []GeneratedPolicy) error {
 }
 
 // admits reports whether p has a rule for the client with the given identity, other than
-// one for scrapes.
+// one for scrapes. It ignores the trust domain, which the input may not show.
 func (p *GeneratedPolicy) admits(principal string) bool {
+	client, _ := istioname.ParsePrincipal(principal)
+	isClient := func(listed string) bool { return strings.HasSuffix(listed, client.Path()) }
 	return slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool {
-		return !r.Scrape && (len(r.Principals) == 0 || slices.Contains(r.Principals, principal))
+		return !r.Scrape && (len(r.Principals) == 0 || slices.ContainsFunc(r.Principals, isClient))
 	})
 }
 
@@ -127,13 +132,8 @@ func (r *Replayer) CheckWaypoint(e *LogEntry, decided ReplayResult) error {
 	if r.TargetOptions.Waypoint != "" || !e.ShowsMissingWaypoint(r.Manifests, service) {
 		return nil
 	}
-	if e.mayBeRouted {
-		if r.routes == nil {
-			r.routes = NewAttribution(r.Manifests)
-		}
-		if !slices.Contains(r.routes.Candidates(e), service) {
-			return nil // the backend of a route needs no label
-		}
+	if e.mayBeRouted && !slices.Contains(r.attribution().Candidates(e), service) {
+		return nil // the backend of a route needs no label
 	}
 	// The assumptions of these evaluations are not those of the result.
 	notes := r.AssumptionNotes

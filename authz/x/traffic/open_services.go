@@ -18,8 +18,6 @@ import (
 // another policy denies every request of an unknown client. An ALLOW policy for the
 // pods behind a waypoint does not help, because it sees only the waypoint.
 func OpenServices(set *manifest.Set) []string {
-	stranger := Summary{Count: 1, Called: true}
-	stranger.ClientIdentity = set.Principal("unknown-namespace", "unknown-client")
 	replayer := Replayer{Manifests: set}
 	var open []string
 	for i := range set.Mesh.Services {
@@ -28,25 +26,57 @@ func OpenServices(set *manifest.Set) []string {
 		if (g != nil && g.IsWaypoint()) || set.IsGateway(s.Namespace, s.Selector) {
 			continue
 		}
-		name := manifest.ObjectName(s.Object)
-		if !hasPathWithoutAllow(set, name) {
-			continue
-		}
-		replayer.TargetOptions.TargetName = name
-		if d, err := replayer.Decide(stranger.ToLogEntry()); err != nil || d.Decision != Denied {
-			open = append(open, name)
+		replayer.TargetOptions.TargetName = manifest.ObjectName(s.Object)
+		if replayer.isOpen() {
+			open = append(open, replayer.TargetOptions.TargetName)
 		}
 	}
 	slices.Sort(open)
 	return open
 }
 
-// hasPathWithoutAllow reports whether the first proxy on some path to the named
-// destination has no enforced ALLOW policy.
-func hasPathWithoutAllow(set *manifest.Set, name string) bool {
+// OpenThroughWaypoint names the Services whose pods admit a waypoint that the input does not
+// give them, and at which nothing restricts the clients. suggested is the input together
+// with policies, the result of [PolicyGenerator.Policies].
+func OpenThroughWaypoint(suggested *manifest.Set, policies []GeneratedPolicy) (open []string) {
+	routes := NewAttribution(suggested)
+	replayer := Replayer{Manifests: suggested}
+	for _, p := range policies {
+		// The backend of a route sees the waypoint of the Service that was called.
+		isExplained := slices.ContainsFunc(routes.routedFrom[p.Service], func(o istio.Object) bool { return !suggested.MayLackWaypoint(o) })
+		if !p.UsesWorkloadSelector || p.Service.Kind == "Workload" || !suggested.MayLackWaypoint(p.Service) || isExplained {
+			continue
+		}
+		for _, rule := range p.Rules {
+			for _, principal := range rule.Principals {
+				w, ok := proxypath.WaypointWithIdentity(suggested, principal)
+				replayer.TargetOptions = manifest.TargetOptions{TargetName: p.ProtectedResourceName, Waypoint: w.Namespace + "/" + w.Name}
+				if ok && replayer.isOpen() {
+					open = append(open, p.ProtectedResourceName)
+				}
+			}
+		}
+	}
+	return open
+}
+
+// isOpen reports whether any client in the mesh can call the target of r.
+func (r *Replayer) isOpen() bool {
+	if !hasPathWithoutAllow(r.Manifests, r.TargetOptions) {
+		return false
+	}
+	stranger := Summary{Count: 1, Called: true}
+	stranger.ClientIdentity = r.Manifests.Principal("unknown-namespace", "unknown-client")
+	d, err := r.Decide(stranger.ToLogEntry())
+	return err != nil || d.Decision != Denied
+}
+
+// hasPathWithoutAllow reports whether the first proxy on some path to target has no
+// enforced ALLOW policy.
+func hasPathWithoutAllow(set *manifest.Set, target manifest.TargetOptions) bool {
 	plan, err := proxypath.FindPossiblePaths(set, proxypath.Options{
 		AssumeEnforced: true,
-		TargetOptions:  manifest.TargetOptions{TargetName: name},
+		TargetOptions:  target,
 		SkipNameCheck:  true,
 	})
 	if err != nil {

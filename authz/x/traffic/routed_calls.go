@@ -18,15 +18,19 @@ type routedCall struct {
 
 type calledKey struct{ client, destination string }
 
-// calledDestination returns the object whose policies the waypoint applied to e,
-// which names the destination to. If several Services are possible, it keeps e
-// for addRoutedCalls and returns false.
-func (pg *PolicyGenerator) calledDestination(e *LogEntry, to istio.Object) (istio.Object, bool) {
+func (pg *PolicyGenerator) initRoutes() {
 	if pg.routes == nil {
 		pg.routes = NewAttribution(pg.Mesh)
 		pg.called = map[calledKey]bool{}
 		pg.guessed = map[istio.Object][]string{}
 	}
+}
+
+// calledDestination returns the object whose policies the waypoint applied to e,
+// which names the destination to. If several Services are possible, it keeps e
+// for addRoutedCalls and returns false.
+func (pg *PolicyGenerator) calledDestination(e *LogEntry, to istio.Object) (istio.Object, bool) {
+	pg.initRoutes()
 	if pg.routes.IsPodAddress(e) {
 		// Only a policy for the whole Gateway applies to such a call.
 		namespace, name, _ := strings.Cut(e.waypoint, "/")
