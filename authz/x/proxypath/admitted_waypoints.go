@@ -52,10 +52,6 @@ func (f *pathFinder) admittedWaypoints(service istio.Object) (all []istio.Object
 // casesForEnforcement returns the waypoints that may enforce the policies for service, if
 // the input defines none. It returns nil if the usual guess needs no correction.
 func (f *pathFinder) casesForEnforcement(service istio.Object, isTargeted bool) []waypointCase {
-	// A Service keeps its waypoint when an edit deletes its last policy.
-	if other := f.manifests.Counterpart; !isTargeted && (other == nil || !other.IsTargeted(service)) {
-		return nil
-	}
 	admitted := f.admittedWaypoints(service)
 	if len(admitted) == 0 || (isTargeted && slices.Contains(admitted, istio.Object{Namespace: service.Namespace, Name: "waypoint"})) {
 		return nil

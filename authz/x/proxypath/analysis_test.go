@@ -59,9 +59,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 			for k := range set.Mesh.Services {
 				s := &set.Mesh.Services[k]
 				hint, _ := FindEnrollmentHint(set, s.Object)
-				isUndefined := func(w istio.Object) bool { return set.GatewayByName(w.Namespace, w.Name) == nil }
-				mayLackWaypoint := hint != NoHint || slices.ContainsFunc((&pathFinder{manifests: set}).admittedWaypoints(s.Object), isUndefined)
-				if s.WaypointUnknown || set.MayBeLabeled(s.Namespace) || (s.Waypoint == nil && mayLackWaypoint) {
+				if s.WaypointUnknown || set.MayBeLabeled(s.Namespace) || (s.Waypoint == nil && hint != NoHint) {
 					continue
 				}
 				plan, err := FindPossiblePaths(set, Options{

@@ -87,6 +87,7 @@ func TestDiffTriesAdmittedWaypoints(t *testing.T) {
 		{"no loss of access with only policies", deleted(""), diff + " -o markdown", exitDenied, "!Loses access"},
 
 		{"waypoint of other pods", opened(chart + otherPods), diff, exitDenied, "!mail-waypoint"},
+		{"waypoint of a client's route", filesFromManifests(namespace, chart, podsAdmitYAML("web/waypoint")), check, exitDenied, "DENY"},
 		{"labeled none", filesFromManifests(namespace, withLabel(chart, "istio.io/use-waypoint: none"), podsAdmitYAML("shop/waypoint")), check, exitDenied, "DENY"},
 		{
 			"waypoint of another Service",
