@@ -262,7 +262,8 @@ func (s *Set) LikelyPodLabels(service istio.Object) []map[string]string {
 	svc := s.Service(service)
 	switch {
 	case svc == nil && service.Kind == "Service":
-		return append(slices.Clip(s.lazyLookupTables().selectorsByValue[labelKey{namespace: service.Namespace, value: service.Name}]), nil)
+		selectors := s.lazyLookupTables().selectorsByValue[labelKey{namespace: service.Namespace, value: service.Name}]
+		return append(slices.Clip(selectors), nil) // Its pods may also have no such label.
 	case svc == nil || len(svc.Selector) == 0:
 		return nil
 	}

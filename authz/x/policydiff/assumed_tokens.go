@@ -37,7 +37,7 @@ func compareAssumingTokens(before, after *evaluator, o *Options) (*Report, error
 	// The assumption must not hide that a rule has moved away from its RequestAuthentication.
 	plain, err := compare(before, after, o)
 	isHidden := func(c DecisionChange) bool {
-		return !slices.ContainsFunc(report.Changes, func(other DecisionChange) bool { return other.outcomes() == c.outcomes() })
+		return !slices.ContainsFunc(report.Changes, func(d DecisionChange) bool { return d.outcomes() == c.outcomes() })
 	}
 	if err != nil || slices.ContainsFunc(plain.Changes, isHidden) {
 		return plain, err
@@ -47,7 +47,7 @@ func compareAssumingTokens(before, after *evaluator, o *Options) (*Report, error
 
 // lacksAuthentication reports whether a proxy has a rule about tokens, but no JWT rule.
 func (ev *evaluator) lacksAuthentication() bool {
-	policies := slices.DeleteFunc(slices.Clone(ev.enforcedPolicies), func(p istio.Policy) bool { return !testsTokens(p) })
+	policies := slices.DeleteFunc(slices.Clone(ev.enforcedPolicies), ignoresTokens)
 	return slices.ContainsFunc(ev.listProxiesOnAllPaths(), func(proxy *proxypath.Proxy) bool {
 		t := &proxy.Target
 		applies := func(p istio.Policy) bool { return t.IsSelectedBy(p.Namespace, p.Spec) }
@@ -56,9 +56,9 @@ func (ev *evaluator) lacksAuthentication() bool {
 	})
 }
 
-// testsTokens reports whether a rule of p depends on a request's token.
-func testsTokens(p istio.Policy) bool {
-	return slices.ContainsFunc(dnf.ExpandRules([]istio.Policy{p}), func(r dnf.ExpandedRule) bool {
+// ignoresTokens reports whether no rule of p depends on a request's token.
+func ignoresTokens(p istio.Policy) bool {
+	return !slices.ContainsFunc(dnf.ExpandRules([]istio.Policy{p}), func(r dnf.ExpandedRule) bool {
 		return slices.ContainsFunc(r.Constraints, func(c dnf.Constraint) bool {
 			return c.Attribute.Kind == dnf.Token || c.Attribute.Kind == dnf.Claim
 		})

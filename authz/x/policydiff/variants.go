@@ -106,7 +106,9 @@ func groupVariants(reports []*DiffReport) (merged []*DiffReport) {
 		}
 		for _, r := range group {
 			report.Edits = withoutRepeats(slices.Concat(report.Edits, r.Edits))
-			report.MaskedChanges = slices.Compact(slices.Sorted(slices.Values(slices.Concat(report.MaskedChanges, r.MaskedChanges))))
+			masked := slices.Concat(report.MaskedChanges, r.MaskedChanges)
+			slices.Sort(masked)
+			report.MaskedChanges = slices.Compact(masked)
 			if slices.Contains(r.Assumptions, tokenAssumption) {
 				report.assume(tokenAssumption)
 			}

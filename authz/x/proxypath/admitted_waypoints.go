@@ -64,7 +64,8 @@ func admittedPrincipals(set *manifest.Set, service istio.Object) (all []string) 
 	for _, labels := range set.LikelyPodLabels(service) {
 		pod := &istio.Workload{Namespace: service.Namespace, Labels: labels}
 		for _, p := range set.PoliciesFor(&istio.Target{RootNamespace: set.RootNamespace(), Workload: pod}) {
-			if p.Spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW || !mesh.Selects(p.Spec.GetSelector().GetMatchLabels(), labels) {
+			applies := mesh.Selects(p.Spec.GetSelector().GetMatchLabels(), labels)
+			if !applies || p.Spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
 				continue
 			}
 			for _, rule := range p.Spec.GetRules() {

@@ -40,7 +40,8 @@ func (pg *PolicyGenerator) DescribeDeniedWaypoints(suggested *manifest.Set, poli
 		s := pg.findService(service)
 		var atPods []GeneratedPolicy
 		for _, p := range policies {
-			sharesPods := s != nil && p.Selector != nil && p.Service.Namespace == s.Namespace && mesh.Selects(p.Selector, s.Selector)
+			sharesPods := s != nil && p.Selector != nil && p.Service.Namespace == s.Namespace &&
+				mesh.Selects(p.Selector, s.Selector)
 			if p.UsesWorkloadSelector && (p.Service == service || sharesPods) {
 				atPods = append(atPods, p)
 			}
@@ -50,7 +51,8 @@ func (pg *PolicyGenerator) DescribeDeniedWaypoints(suggested *manifest.Set, poli
 			if atPods != nil && !slices.ContainsFunc(atPods, admits) {
 				all = append(all, fmt.Sprintf("policy %s/%s does not admit the waypoint %s/%s, which sends requests to the pods of %s; "+
 					"add its identity to the policy, or correct the label %s in the input.",
-					service.Namespace, atPods[0].Name, w.Namespace, w.Name, manifest.ObjectName(service), mesh.LabelUseWaypoint))
+					service.Namespace, atPods[0].Name, w.Namespace, w.Name,
+					manifest.ObjectName(service), mesh.LabelUseWaypoint))
 			}
 		}
 	}

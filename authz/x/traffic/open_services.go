@@ -41,10 +41,11 @@ func OpenServices(set *manifest.Set) []string {
 func OpenThroughWaypoint(suggested *manifest.Set, policies []GeneratedPolicy) (open []string) {
 	routes := NewAttribution(suggested)
 	replayer := Replayer{Manifests: suggested}
+	isLabeled := func(o istio.Object) bool { return !suggested.MayLackWaypoint(o) }
 	for _, p := range policies {
 		// The backend of a route sees the waypoint of the Service that was called.
-		isExplained := slices.ContainsFunc(routes.routedFrom[p.Service], func(o istio.Object) bool { return !suggested.MayLackWaypoint(o) })
-		if !p.UsesWorkloadSelector || p.Service.Kind == "Workload" || !suggested.MayLackWaypoint(p.Service) || isExplained {
+		isExplained := slices.ContainsFunc(routes.routedFrom[p.Service], isLabeled)
+		if !p.UsesWorkloadSelector || p.Service.Kind == "Workload" || isLabeled(p.Service) || isExplained {
 			continue
 		}
 		for _, rule := range p.Rules {

@@ -37,7 +37,8 @@ func TestSuggestWarnsAboutWaypoints(t *testing.T) {
 		moved  = "cluster.local/ns/shop/sa/cart-waypoint"
 	)
 	gateway, cart := gatewayYAML("waypoint", "istio-waypoint", ""), serviceYAML("cart", "")+cartDeploymentYAML("")
-	labeled, unlabeled := shopNamespaceYAML(useWaypointLabels)+gateway+cart, shopNamespaceYAML(ambientLabel)+gateway+cart
+	labeled := shopNamespaceYAML(useWaypointLabels) + gateway + cart
+	unlabeled := shopNamespaceYAML(ambientLabel) + gateway + cart
 	movedCall := strings.Replace(waypointCallLine, "shop/waypoint", "shop/cart-waypoint", 1)
 	fromWaypoint := podCallLine(shopWaypointPrincipal)
 	files := func(mesh, log string) map[string]string { return map[string]string{"m.yaml": mesh, "log": log} }
