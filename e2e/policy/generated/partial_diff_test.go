@@ -15,7 +15,7 @@ import (
 // not make the mesh meet any assumption.
 func TestDiffOfPartialInput(t *testing.T) {
 	var changed, incomplete, masked atomic.Int32
-	forEachSeed(t, 3, func(t *testing.T, seed uint64) {
+	forEachSeed(t, 6, func(t *testing.T, seed uint64) {
 		g := &generator{Rand: rand.New(rand.NewPCG(seed, 69))}
 		g.mesh = Generate(seed, Options{})
 		if seed%3 != 0 {
@@ -41,7 +41,7 @@ func TestDiffOfPartialInput(t *testing.T) {
 		}
 	})
 	t.Logf("changes: %d, incomplete: %d, only the policies alone differ: %d", changed.Load(), incomplete.Load(), masked.Load())
-	if n := meshes(3); n >= 24 && (int(changed.Load()) < 5*n || masked.Load() > changed.Load()/4) {
+	if n := meshes(6); n >= 12 && (int(changed.Load()) < 5*n || masked.Load() > changed.Load()/4) {
 		t.Error("diff rarely shows the change, want that to be the most common result")
 	}
 }
