@@ -46,11 +46,32 @@ func (sn *Snapshot) backendsLeftBehind(moved []*kubeObject, w waypointRef) map[*
 
 // restartSteps returns the steps that replace the pods of the waypoint w.
 func (sn *Snapshot) restartSteps(w waypointRef, reason string) []KubectlStep {
+	deployment := "deployment/" + sn.deploymentName(w)
 	step := KubectlStep{
-		Args:    []string{"rollout", "restart", "-n", w.namespace, "deployment/" + w.name},
+		Args:    []string{"rollout", "restart", "-n", w.namespace, deployment},
 		restart: &restart{waypoint: w, reason: reason},
 	}
-	return []KubectlStep{step, sn.waitImageStep(w, nil)}
+	wait := sn.waitImageStep(w, nil)
+	wait.Args[slices.Index(wait.Args, "deployment/"+w.name)] = deployment
+	return []KubectlStep{step, wait}
+}
+
+// deploymentName returns the name of the Deployment of the waypoint w. That is the
+// Gateway's name, unless a user has deployed the waypoint under another.
+func (sn *Snapshot) deploymentName(w waypointRef) string {
+	isManual := slices.ContainsFunc(sn.gateways, func(g kubeObject) bool {
+		return g.Metadata.Name == w.name && g.isManualGateway()
+	})
+	if !isManual {
+		return w.name
+	}
+	controllers, _ := sn.readControllers() // if they cannot be read, the restart reports that
+	for i := range controllers {
+		if o := &controllers[i]; o.Kind == "Deployment" && o.Metadata.Labels[gatewayNameLabel] == w.name {
+			return o.Metadata.Name
+		}
+	}
+	return w.name
 }
 
 // backends returns where the Gateway API route or VirtualService o sends or
@@ -79,6 +100,9 @@ func (o *kubeObject) backends() (all []istio.Object) {
 // stands for its own backends, because it may be in a namespace that was not read.
 func (o *kubeObject) virtualServiceBackends() (all []istio.Object) {
 	for _, rule := range slices.Concat(listAt(o.spec, "http"), listAt(o.spec, "tcp"), listAt(o.spec, "tls")) {
+		if isOnlyForGateways(rule) {
+			continue
+		}
 		if delegate := lookupPath(rule, "delegate"); delegate != nil {
 			all = append(all, o.referent(delegate, "VirtualService"))
 		}
@@ -98,4 +122,14 @@ func (o *kubeObject) virtualServiceBackends() (all []istio.Object) {
 		}
 	}
 	return all
+}
+
+// isOnlyForGateways reports whether each match of a VirtualService's rule is limited to
+// named gateways, so that no waypoint gets the rule.
+func isOnlyForGateways(rule any) bool {
+	matches := listAt(rule, "match")
+	return len(matches) > 0 && !slices.ContainsFunc(matches, func(match any) bool {
+		gateways := listAt(match, "gateways")
+		return len(gateways) == 0 || slices.Contains(gateways, any("mesh"))
+	})
 }

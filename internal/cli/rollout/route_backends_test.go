@@ -3,6 +3,7 @@ package rollout
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,6 +34,9 @@ func TestRestartForBackendOfRoute(t *testing.T) {
 	}
 	pay := objectJSON("v1", "Service", "pay", `"selector":{"app":"pay"}`)
 	services = append(services, applyEdits(t, pay, []edit{withWaypoint("Service/pay", "second")})...)
+	matching := func(gateway string) string {
+		return strings.Replace(route, `"route"`, `"match":[{"gateways":["`+gateway+`"]}],"route"`, 1)
+	}
 	toHost := func(host string) string {
 		return virtualService(`"http":` + strings.Replace(route, "next", host, 1))
 	}
@@ -63,6 +67,7 @@ func TestRestartForBackendOfRoute(t *testing.T) {
 		{name: "VirtualService with mirrors", route: virtualService(`"http":[{"mirrors":[{"destination":{"host":"next"}}]}]`), backend: next},
 		{name: "VirtualService to another namespace", route: toHost("cart.web.svc.cluster.local"), backend: "Service web/cart"},
 		{name: "VirtualService to an external host", route: toHost("api.example"), backend: "Hostname shop/api.example"},
+		{name: "rule for the mesh", route: virtualService(`"http":` + matching("mesh")), backend: next},
 		{name: "delegate", route: virtualService(`"http":[{"delegate":{"name":"d","namespace":"web"}}]`), backend: "VirtualService web/d"},
 
 		{name: "only a DestinationRule", route: objectJSON(networking, "DestinationRule", "r", `"host":"cart"`)},
@@ -70,6 +75,7 @@ func TestRestartForBackendOfRoute(t *testing.T) {
 		{name: "route without backends", route: routeOfCart("HTTPRoute", `"filters":[{"type":"RequestRedirect"}]`)},
 		{name: "VirtualService to the Service itself", route: toHost("cart.shop.svc.cluster.local")},
 		{name: "VirtualService of a gateway", route: virtualService(`"gateways":["edge"],"http":` + route)},
+		{name: "rule for a gateway", route: virtualService(`"http":` + matching("edge"))},
 		{name: "route of another Service", route: strings.Replace(routeOfCart("HTTPRoute", toNext), `"name":"cart"`, `"name":"next"`, 1)},
 		{name: "backend moves too", route: routeOfCart("HTTPRoute", `"backendRefs":[{"name":"cart-v1"}]`)},
 		{name: "backend has moved", route: routeOfCart("HTTPRoute", `"backendRefs":[{"name":"pay"}]`)},
@@ -131,6 +137,21 @@ func TestOrderOfStepsWithRestart(t *testing.T) {
 			t.Errorf("%s: got %s, want no restart", c.name, got)
 		} else if c.want != "" && got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)
+		}
+	}
+}
+
+func TestRestartOfDeploymentWithAnotherName(t *testing.T) {
+	sn := twoWaypoints(t, nil, withSpec("Gateway/second", "addresses: [{type: Hostname, value: proxy.shop.svc.cluster.local}]"))
+	sn.readControllers = func() ([]kubeObject, map[string]error) {
+		d := kubeObject{Kind: "Deployment"}
+		d.Metadata.Name = "proxy"
+		d.Metadata.Labels = map[string]string{gatewayNameLabel: "second"}
+		return []kubeObject{d}, nil
+	}
+	for _, step := range sn.restartSteps(waypointRef{"shop", "second"}, "") {
+		if !slices.Contains(step.Args, "deployment/proxy") {
+			t.Errorf("step = %q, want it to name deployment/proxy", step.Args)
 		}
 	}
 }
