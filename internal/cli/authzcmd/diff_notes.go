@@ -123,7 +123,7 @@ func (p *diffPrinter) describeUncompared() []string {
 		lines = append(lines, line)
 	}
 	if len(p.MaskedChanges) > 0 && p.HasChanges() {
-		lines = append(lines, "in a variant without decision changes, "+p.describeMaskedChanges())
+		lines = append(lines, "in another variant, which has no decision changes, "+p.describeMaskedChanges())
 	}
 	lines = append(lines, p.Files.Notes...)
 	if len(p.Settings) > 0 {
@@ -151,7 +151,8 @@ func (p *diffPrinter) describeSearch() (notes []string) {
 	}
 	if waypoints := p.MissingFacts.Waypoints; waypoints != nil {
 		notes = append(notes, lint.EscapeControlChars(fmt.Sprintf(
-			"to settle DEPENDS, say which waypoint the targets use: --waypoint %s; if they use different ones, select a target with --for",
+			"to settle DEPENDS, say which waypoint the targets use: --waypoint %s; if they use different ones, select a target with --for; "+
+				`pass the same flag to "waypoint authz check", which may otherwise consider fewer waypoints`,
 			strings.Join(waypoints, " or --waypoint "))))
 	}
 	return notes

@@ -72,6 +72,7 @@ func TestDiffTriesAdmittedWaypoints(t *testing.T) {
 		return editedFiles(mesh+podsAdmitYAML("shop/waypoint"), onlyFront, "")
 	}
 	byAccount := policyYAML("pods", "rules: [{from: [{source: {serviceAccounts: [cart-waypoint]}}]}]")
+	shared := namespace + gateway + chart + withLabel(serviceYAML("front", ""), "istio.io/use-waypoint: waypoint")
 	otherPods := strings.Replace(podsAdmitYAML("shop/mail-waypoint"), "app: cart", "app: mail", 1)
 	const diff, check = diffOldAndNew + " --pods ambient", "check m.yaml --for shop/cart --source other/x --pods ambient"
 	runCommandCases(t, []commandCase{
@@ -85,15 +86,20 @@ func TestDiffTriesAdmittedWaypoints(t *testing.T) {
 		{"no loss of access in a chart", deleted(chart), diff + " -o markdown", exitDenied, "!Loses access"},
 		{"no loss of access with another name", editedFiles(podsAdmitYAML("shop/cart-waypoint"), onlyFront, ""), diff + " -o markdown", exitDenied, "!Loses access"},
 		{"no loss of access with only policies", deleted(""), diff + " -o markdown", exitDenied, "!Loses access"},
+		{
+			"waypoint that another Service uses",
+			editedFiles(shared+podsAdmitYAML("shop/waypoint")+onlyFront, "", allowRulesYAML("g", waypointTargetRef, "{}")),
+			diff, exitDenied, opens + "shop/waypoint",
+		},
+		{"check may need a flag", deleted(namespace + gateway + chart), diff, exitDenied, `pass the same flag to "waypoint authz check"`},
+		{"check of a chart", filesFromManifests(chart, podsAdmitYAML("infra/waypoint"), everybody), check, exitError, "infra/waypoint"},
 
+		{"check keeps an unused waypoint out", filesFromManifests(namespace, gateway, chart, podsAdmitYAML("shop/waypoint")), check, exitDenied, "DENY"},
+		{"check keeps a misspelled waypoint out", filesFromManifests(podsAdmitYAML("shop/waypoints"), everybody), check, exitError, "DEPENDS"},
 		{"waypoint of other pods", opened(chart + otherPods), diff, exitDenied, "!mail-waypoint"},
 		{"waypoint of a client's route", filesFromManifests(namespace, chart, podsAdmitYAML("web/waypoint")), check, exitDenied, "DENY"},
 		{"labeled none", filesFromManifests(namespace, withLabel(chart, "istio.io/use-waypoint: none"), podsAdmitYAML("shop/waypoint")), check, exitDenied, "DENY"},
-		{
-			"waypoint of another Service",
-			filesFromManifests(namespace, gateway, chart, withLabel(serviceYAML("front", ""), "istio.io/use-waypoint: waypoint"), podsAdmitYAML("shop/waypoint")),
-			check, exitDenied, "DENY",
-		},
+		{"waypoint of another Service", filesFromManifests(shared, podsAdmitYAML("shop/waypoint")), check, exitDenied, "DENY"},
 	})
 }
 
@@ -132,7 +138,7 @@ func TestDiffReportsMaskedChanges(t *testing.T) {
 			diffOldAndNew, exitOK, "alone would change decisions for Gateway/shop/waypoint;",
 		},
 		{"one of several variants", withDev(before, before), "diff a b -o json", exitOK, cartIsMasked},
-		{"beside a changed variant", withDev(before, after), "diff a b", exitDenied, "in a variant without decision changes, " + cartIsMasked},
+		{"beside a changed variant", withDev(before, after), "diff a b", exitDenied, "in another variant, which has no decision changes, " + cartIsMasked},
 
 		{"right waypoint is named", masked, diffOldAndNew + " --waypoint shop/l7", exitDenied, "-> ALLOWED"},
 		{"other target", masked, diffOldAndNew + " --for shop/mail", exitOK, "!alone"},

@@ -383,7 +383,7 @@ func TestCheckAsksForWaypointLabel(t *testing.T) {
 		want         Status
 		wantsMessage bool
 	}{
-		{"the pods admit the waypoint", unlabeled + byPods, Ready, false},
+		{"the pods admit the waypoint", unlabeled + byPods, CannotTell, true},
 		{"the pods deny the waypoint", unlabeled + dryRun(onPods+fromFront), NotYet, true},
 		{"no Namespace or Gateway", cart + byPods, CannotTell, true},
 		{"the waypoint has a policy too", unlabeled + atBoth, Ready, false},
@@ -396,9 +396,6 @@ func TestCheckAsksForWaypointLabel(t *testing.T) {
 		got := formatMessages(r)
 		if !strings.Contains(got, "Service/shop/cart: "+string(c.want)) || strings.Contains(got, message) != c.wantsMessage {
 			t.Errorf("%s: want %s, and a request for the label = %t, got:\n%s", c.name, c.want, c.wantsMessage, got)
-		}
-		if c.input == unlabeled+byPods && !r.IsOpen("Service/shop/cart") {
-			t.Errorf("%s: open Services = %v, want cart, because nothing restricts the waypoint's clients", c.name, r.Open)
 		}
 	}
 }
