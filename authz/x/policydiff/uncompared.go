@@ -78,6 +78,9 @@ func withoutRepeats(edits []UncomparedEdit) []UncomparedEdit {
 	})
 }
 
+const waypointAssumption = "assuming that a Service may use a waypoint that its pods admit; " +
+	`"waypoint authz check" may print another decision unless you name that waypoint with --waypoint`
+
 func (e *edit) findUncompared(c *Compared) Uncompared {
 	u := Uncompared{Assumptions: slices.Clone(e.notes)}
 	for _, r := range c.results {
@@ -87,6 +90,9 @@ func (e *edit) findUncompared(c *Compared) Uncompared {
 			u.addUnevaluatedObjects(e, r)
 			if r.difference.AssumesTokens && len(r.difference.Changes) > 0 {
 				u.assume(tokenAssumption)
+			}
+			if r.difference.GuessesWaypoint && len(r.difference.Changes) > 0 {
+				u.assume(waypointAssumption)
 			}
 		case e.hasPolicies():
 			u.add("uncompared targets", r.notComparedError().Error(), e.digest())

@@ -109,8 +109,10 @@ func groupVariants(reports []*DiffReport) (merged []*DiffReport) {
 			masked := slices.Concat(report.MaskedChanges, r.MaskedChanges)
 			slices.Sort(masked)
 			report.MaskedChanges = slices.Compact(masked)
-			if slices.Contains(r.Assumptions, tokenAssumption) {
-				report.assume(tokenAssumption)
+			for _, assumption := range []string{tokenAssumption, waypointAssumption} {
+				if slices.Contains(r.Assumptions, assumption) {
+					report.assume(assumption)
+				}
 			}
 		}
 		report.Settings = settings

@@ -49,6 +49,17 @@ func (f *pathFinder) admittedWaypoints(service istio.Object) (all []istio.Object
 	return all
 }
 
+// addGuesses returns known with the waypoints that only a diff tries, and records whether
+// any of those is new.
+func (f *pathFinder) addGuesses(known, guesses []istio.Object) []istio.Object {
+	for _, w := range guesses {
+		if !slices.Contains(known, w) {
+			f.foundPaths.GuessesWaypoint = true
+		}
+	}
+	return slices.Concat(known, guesses)
+}
+
 // casesForEnforcement returns the waypoints that may enforce the policies for service, if
 // the input defines none. It returns nil if the usual guess needs no correction.
 func (f *pathFinder) casesForEnforcement(service istio.Object, isTargeted bool) []waypointCase {
@@ -56,7 +67,7 @@ func (f *pathFinder) casesForEnforcement(service istio.Object, isTargeted bool) 
 	if len(admitted) == 0 || (isTargeted && slices.Contains(admitted, istio.Object{Namespace: service.Namespace, Name: "waypoint"})) {
 		return nil
 	}
-	return casesFor("the "+service.Kind+" uses", admitted)[1:] // The first case has no waypoint.
+	return casesFor("the "+service.Kind+" uses", f.addGuesses(nil, admitted))[1:] // The first case has no waypoint.
 }
 
 // admittedPrincipals returns the identities that the ALLOW policies of the pods of service list.

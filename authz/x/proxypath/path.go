@@ -96,6 +96,8 @@ type Chains struct {
 	// IgnoresIdentity is true if the destination is a gateway whose listeners do
 	// not use mutual TLS, so that its policies see no client identity.
 	IgnoresIdentity bool
+	// GuessesWaypoint is true if the paths include a waypoint that only a diff tries.
+	GuessesWaypoint bool
 	// AssumptionNotes describes the assumptions that were made to find the
 	// paths.
 	AssumptionNotes []string

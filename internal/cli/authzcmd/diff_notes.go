@@ -151,8 +151,7 @@ func (p *diffPrinter) describeSearch() (notes []string) {
 	}
 	if waypoints := p.MissingFacts.Waypoints; waypoints != nil {
 		notes = append(notes, lint.EscapeControlChars(fmt.Sprintf(
-			"to settle DEPENDS, say which waypoint the targets use: --waypoint %s; if they use different ones, select a target with --for; "+
-				`pass the same flag to "waypoint authz check", which may otherwise consider fewer waypoints`,
+			"to settle DEPENDS, say which waypoint the targets use: --waypoint %s; if they use different ones, select a target with --for",
 			strings.Join(waypoints, " or --waypoint "))))
 	}
 	return notes

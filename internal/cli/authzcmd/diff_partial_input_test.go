@@ -10,13 +10,14 @@ import (
 // These tests cover inputs that lack the objects of other teams.
 
 const (
-	diffOldAndNew = "diff a.yaml b.yaml"
-	plainProof    = "no decision changes found (proved)\n"
-	assumesTokens = "assuming that a RequestAuthentication outside the input verifies the tokens"
-	cartIsMasked  = "the edited policies alone would change decisions for Service/shop/cart; add any Namespace, Gateway,"
-	frontRule     = "{from: [{source: {principals: [" + frontPrincipal + "]}}]}"
-	getRule       = "{to: [{operation: {methods: [GET]}}]}"
-	adminsRule    = `{when: [{key: "request.auth.claims[groups]", values: [admins]}]}`
+	diffOldAndNew   = "diff a.yaml b.yaml"
+	plainProof      = "no decision changes found (proved)\n"
+	assumesTokens   = "assuming that a RequestAuthentication outside the input verifies the tokens"
+	assumesWaypoint = "assuming that a Service may use a waypoint that its pods admit"
+	cartIsMasked    = "the edited policies alone would change decisions for Service/shop/cart; add any Namespace, Gateway,"
+	frontRule       = "{from: [{source: {principals: [" + frontPrincipal + "]}}]}"
+	getRule         = "{to: [{operation: {methods: [GET]}}]}"
+	adminsRule      = `{when: [{key: "request.auth.claims[groups]", values: [admins]}]}`
 )
 
 func editedFiles(unchanged, before, after string) map[string]string {
@@ -91,7 +92,8 @@ func TestDiffTriesAdmittedWaypoints(t *testing.T) {
 			editedFiles(shared+podsAdmitYAML("shop/waypoint")+onlyFront, "", allowRulesYAML("g", waypointTargetRef, "{}")),
 			diff, exitDenied, opens + "shop/waypoint",
 		},
-		{"check may need a flag", deleted(namespace + gateway + chart), diff, exitDenied, `pass the same flag to "waypoint authz check"`},
+		{"check may need a flag", deleted(namespace + gateway + chart), diff, exitDenied, assumesWaypoint},
+		{"check needs no flag", opened(chart + podsAdmitYAML("infra/waypoint")), diff, exitDenied, "!" + assumesWaypoint},
 		{"check of a chart", filesFromManifests(chart, podsAdmitYAML("infra/waypoint"), everybody), check, exitError, "infra/waypoint"},
 
 		{"check keeps an unused waypoint out", filesFromManifests(namespace, gateway, chart, podsAdmitYAML("shop/waypoint")), check, exitDenied, "DENY"},

@@ -298,6 +298,8 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 				// Both commands must explain why they differ about a token.
 				isExplained := strings.Contains(out, "assuming that a RequestAuthentication outside the input") &&
 					strings.Contains(strings.Join(r.Notes, "\n"), "the token is ignored")
+				// diff must say if it has more cases than check, which only add to DEPENDS.
+				isExplained = isExplained || (want == "DEPENDS" && strings.Contains(out, assumesWaypoint))
 				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
 					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want && !dependsOnAddress(r) && !isExplained {
 					cc.failWithDecisionMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
