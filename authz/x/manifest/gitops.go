@@ -216,7 +216,7 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 	return []application{a}
 }
 
-// setStep says how to evaluate what tool makes of a.
+// setStep records the advice for a: how to evaluate the manifests that tool renders.
 func (p *deploymentPlanner) setStep(a *application, tool string) {
 	output := "the manifests that " + tool + " renders from " + cmp.Or(a.deployment, "it")
 	a.source.step = p.replaceStep(output, cmp.Or(a.deployment, sourceFile(a.file)))

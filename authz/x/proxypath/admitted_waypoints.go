@@ -64,7 +64,8 @@ func (f *pathFinder) addGuesses(known, guesses []istio.Object) []istio.Object {
 // the input defines none. It returns nil if the usual guess needs no correction.
 func (f *pathFinder) casesForEnforcement(service istio.Object, isTargeted bool) []waypointCase {
 	admitted := f.admittedWaypoints(service)
-	if len(admitted) == 0 || (isTargeted && slices.Contains(admitted, istio.Object{Namespace: service.Namespace, Name: "waypoint"})) {
+	admitsDefault := slices.Contains(admitted, istio.Object{Namespace: service.Namespace, Name: "waypoint"})
+	if len(admitted) == 0 || (isTargeted && admitsDefault) {
 		return nil
 	}
 	return casesFor("the "+service.Kind+" uses", f.addGuesses(nil, admitted))[1:] // The first case has no waypoint.

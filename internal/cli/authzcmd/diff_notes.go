@@ -36,7 +36,8 @@ func (p *diffPrinter) isMaskedResult() bool {
 	return len(p.MaskedChanges) > 0 && p.Status() == policydiff.StatusUnchanged
 }
 
-// describeMaskedChanges says where the policies alone differ, and what the input may lack.
+// describeMaskedChanges returns a line that names the targets whose decisions the policies
+// alone would change, and the objects that the input may lack.
 func (p *diffPrinter) describeMaskedChanges() string {
 	return "the edited policies alone would change decisions for " + lint.EscapeControlChars(abbreviate(p.MaskedChanges)) +
 		"; add any Namespace, Gateway, Service, workload, route, RequestAuthentication or istio.io/use-waypoint label that the input lacks, or use --cluster"

@@ -92,7 +92,7 @@ func (s *GRPCService) WithInitialMetadata(metadata []string) *GRPCService {
 
 // ErrUnsendable means that a call failed because of its own content: the
 // protocol cannot carry it, or it is larger than gRPC servers accept by default.
-// It says nothing about the service's health. The content may come from a
+// It does not mean that the service is unhealthy. The content may come from a
 // client, so a filter must not treat this error as a reason to fail open.
 var ErrUnsendable = errors.New("the call cannot be sent")
 

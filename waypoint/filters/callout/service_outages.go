@@ -40,7 +40,8 @@ const outageExpiry = 5 * time.Minute
 // cluster. A non-nil err starts or extends an outage, and a nil err ends it.
 // description names the service, for example "the rate limit service". denied
 // is true if the calling filter fails closed, so that clients' requests are
-// rejected during the outage. A call that was never sent is not recorded.
+// rejected during the outage. A call that fails with [rpc.ErrUnsendable] is not
+// recorded, because the service is not at fault.
 func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err error) {
 	if t == nil || (err == nil && t.outageCount.Load() == 0) || errors.Is(err, rpc.ErrUnsendable) {
 		return
