@@ -21,10 +21,9 @@ type Client struct {
 }
 
 // ResolveClient returns the client with the given name, in a form of
-// [istioname.ParseClient]. Any other name is an identity. The trust domain is the
-// first of trustDomains, or else the mesh's. It looks for a workload without a
-// namespace in each of namespaces, and then in all.
-func (s *Set) ResolveClient(name string, trustDomains []string, namespaces ...string) (c Client, err error) {
+// [istioname.ParseClient]. Any other name is an identity. It looks for a workload
+// without a namespace in each of namespaces, and then in all.
+func (s *Set) ResolveClient(name string, namespaces ...string) (c Client, err error) {
 	account, object := istioname.ParseClient(name)
 	mayBeAccount := account.Name != ""
 	if object.Kind != "" && (!mayBeAccount || !s.knowsNamespace(account.Namespace)) {
@@ -47,11 +46,7 @@ func (s *Set) ResolveClient(name string, trustDomains []string, namespaces ...st
 	}
 	c.Identity = name
 	if account.Namespace != "" {
-		c.Identity = istioname.Principal{
-			TrustDomain:    slices.Concat(trustDomains, s.TrustDomains())[0],
-			Namespace:      account.Namespace,
-			ServiceAccount: account.Name,
-		}.String()
+		c.Identity = s.Principal(account.Namespace, account.Name)
 	}
 	return c, err
 }

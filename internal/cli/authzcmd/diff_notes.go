@@ -20,15 +20,30 @@ const proofScope = "the policies' decisions for requests to the same name and po
 // describeMethod says how certain the result is. A proof gets the given scope, and the
 // assumption that it rests on.
 func (p *diffPrinter) describeMethod(scope string) string {
-	switch {
-	case p.Method != policydiff.Proved:
+	if p.Method != policydiff.Proved {
 		return p.Method
-	case len(p.disregarded) > 0:
-		return p.Method + scope + ", assuming that the disregarded objects have no effect"
-	case len(p.MaskedChanges) > 0:
-		return p.Method + scope + ", assuming that the input describes the whole mesh"
 	}
-	return p.Method + scope
+	var assumed []string
+	if len(p.disregarded) > 0 {
+		assumed = append(assumed, "the disregarded objects have no effect")
+	} else if len(p.MaskedChanges) > 0 {
+		assumed = append(assumed, "the input describes the whole mesh")
+	}
+	if p.doubtsTrustDomain() {
+		assumed = append(assumed, defaultTrustDomainAssumption)
+	}
+	if assumed == nil {
+		return p.Method + scope
+	}
+	return p.Method + scope + ", assuming that " + strings.Join(assumed, " and that ")
+}
+
+const defaultTrustDomainAssumption = "the trust domain is " + manifest.DefaultTrustDomain
+
+// doubtsTrustDomain reports whether the result rests on a default trust domain that the
+// policies contradict.
+func (p *diffPrinter) doubtsTrustDomain() bool {
+	return p.input.foreignPrincipal != "" && p.Manifests.AssumesTrustDomain()
 }
 
 // isMaskedResult reports whether the masked changes are the report's most important finding.
@@ -110,6 +125,9 @@ func (p *diffPrinter) assumptions() []string {
 // differences do not show.
 func (p *diffPrinter) describeUncompared() []string {
 	lines := append([]string{}, p.assumptions()...) // JSON has a list even if it is empty
+	if p.doubtsTrustDomain() {
+		lines = append(lines, describeAssumedTrustDomain(p.input.foreignPrincipal))
+	}
 	for _, e := range p.Edits {
 		// An error may list its choices on indented lines.
 		line := strings.ReplaceAll(e.Message, "\n  ", " ")

@@ -114,7 +114,7 @@ func (p *diffPrinter) checkCommand(d *policydiff.Difference, change *policydiff.
 	if flags.namespace != "default" || flags.cluster.enabled {
 		command += " --namespace " + query.ShellQuote(flags.namespace)
 	}
-	add("--trust-domain", strings.Join(flags.TrustDomains, ","))
+	add("--trust-domain", strings.Join(flags.trustDomains, ","))
 	add("--istio", flags.istioVersion)
 	add("--variant", p.Variant)
 	// check rejects a pattern that matches only in the old input.

@@ -48,7 +48,10 @@ func TestSuggestWarnsAboutWaypoints(t *testing.T) {
 		{"Namespace's label after a move", files(labeled, movedCall), suggest, exitOK, denied},
 		{"no manifests", files("", movedCall+podCallLine(frontPrincipal)), "suggest log", exitOK, denied},
 		{"ztunnel reports the new waypoint", files(labeled, movedCall+podCallLine(moved)), suggest, exitOK, "!does not admit"},
-		{"other trust domain", files(labeled, movedCall+podCallLine("corp/ns/shop/sa/cart-waypoint")), suggest, exitOK, "!does not admit"},
+		{
+			"other trust domain", files(labeled, movedCall+podCallLine("corp/ns/shop/sa/cart-waypoint")),
+			suggest + " --trust-domain corp", exitOK, "!does not admit",
+		},
 		{"no move", files(labeled, waypointCallLine), suggest, exitOK, "!does not admit"},
 
 		{"ztunnel reports only the waypoint", files(unlabeled, fromWaypoint), suggest, exitOK, open},
