@@ -115,7 +115,7 @@ func setHeaderPairs(in *moduleInstance, a []uint64) abiStatus {
 	})
 	for _, p := range list {
 		if name := strings.ToLower(p[0]); name != "content-length" {
-			m.Set(name, p[1], true)
+			setHeader(in, m, name, p[1], true)
 		} else if had && p[1] == length { // the plugin left it unchanged
 			m.Fields.Set(header.ContentLength, length)
 		}
@@ -146,10 +146,38 @@ func setHeaderValue(in *moduleInstance, a []uint64, add bool) abiStatus {
 	}
 	if name == "content-length" {
 		m.Del(name)
-	} else if got := m.Set(name, value, add); got != callout.SetHeaderOK && got != callout.SetHeaderProtected {
-		return statusBadArgument
+		return statusOK
 	}
-	return statusOK
+	status := setHeader(in, m, name, value, add)
+	if add && a[0] == mapRequestHeaders {
+		// The plugin may read the header again, and would get the client's line.
+		m.Fields.JoinRepeated(header.RequestHeaders)
+		joined, _ := m.Get(name, 0)
+		in.chargeHostCopyBytes(len(joined))
+	}
+	return status
+}
+
+// setHeader sets or adds a header in m. Plugins often ignore a failure, and the
+// value that they meant to replace may be forged, so it must not stay. setHeader
+// removes it, or fails the request if it is a pseudo-header.
+func setHeader(in *moduleInstance, m callout.HeaderView, name, value string, add bool) abiStatus {
+	switch m.Set(name, value, add) {
+	case callout.SetHeaderOK, callout.SetHeaderProtected:
+		return statusOK
+	case callout.SetHeaderInvalidPseudo:
+		old, exists := m.Get(name, 0)
+		if isRequest := m.Head.Method != ""; isRequest && exists && old != value {
+			s := in.currentStream
+			s.pendingLocalReply = s.pluginFailedReply("it set an invalid " + name)
+			s.wakeUp()
+		}
+	default:
+		if !add {
+			m.Del(name)
+		}
+	}
+	return statusBadArgument
 }
 
 func removeHeaderValue(in *moduleInstance, a []uint64) abiStatus {

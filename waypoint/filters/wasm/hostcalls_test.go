@@ -17,8 +17,10 @@ import (
 
 // These are the indexes of the functions that minimalPlugin imports.
 const (
-	addHeaderImportIndex = iota // map, name, name length, value, value length
-	getRandomImportIndex        // address, length
+	addHeaderImportIndex     = iota // map, name, name length, value, value length
+	getRandomImportIndex            // address, length
+	replaceHeaderImportIndex        // like addHeaderImportIndex
+	setHeadersImportIndex           // map, pairs, pairs length
 )
 
 // bytecodeCallingHostFunc returns Wasm code that calls an imported function and
@@ -42,12 +44,14 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 	module := "\x00asm\x01\x00\x00\x00" +
 		"\x01" + sized("\x04"+"\x60\x05\x7f\x7f\x7f\x7f\x7f\x01\x7f"+"\x60\x02\x7f\x7f\x01\x7f"+"\x60\x01\x7f\x01\x7f"+
 		"\x60\x03\x7f\x7f\x7f\x01\x7f") +
-		"\x02" + sized("\x02"+sized("env")+sized("proxy_add_header_map_value")+"\x00\x00"+
-		sized("wasi_snapshot_preview1")+sized("random_get")+"\x00\x01") +
+		"\x02" + sized("\x04"+sized("env")+sized("proxy_add_header_map_value")+"\x00\x00"+
+		sized("wasi_snapshot_preview1")+sized("random_get")+"\x00\x01"+
+		sized("env")+sized("proxy_replace_header_map_value")+"\x00\x00"+
+		sized("env")+sized("proxy_set_header_map_pairs")+"\x00\x03") +
 		"\x03" + sized("\x02\x02\x03") +
 		"\x05" + sized("\x01\x00\x01") +
-		"\x07" + sized("\x04"+sized("memory")+"\x02\x00"+sized("malloc")+"\x00\x02"+sized("proxy_abi_version_0_2_1")+
-		"\x00\x02"+sized("proxy_on_request_headers")+"\x00\x03") +
+		"\x07" + sized("\x04"+sized("memory")+"\x02\x00"+sized("malloc")+"\x00\x04"+sized("proxy_abi_version_0_2_1")+
+		"\x00\x04"+sized("proxy_on_request_headers")+"\x00\x05") +
 		"\x0a" + sized("\x02"+sized("\x00\x41\x00\x0b")+sized("\x00"+string(code)+"\x41\x00\x0b")) +
 		"\x0b" + sized("\x01\x00\x41\x00\x0b"+sized(data))
 	c := filePluginConfig(t, "", "")

@@ -476,12 +476,18 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 		s.pluginFailedOpen.Store(new(err))
 		return nil
 	}
+	return s.pluginFailedReply(err.Error())
+}
+
+// pluginFailedReply returns the local reply for a request that the plugin could
+// not process for the given reason.
+func (s *streamContext) pluginFailedReply(reason string) *filter.Reply {
 	return &filter.Reply{
 		Status:     http.StatusServiceUnavailable,
 		Details:    "wasm_fail_stream",
 		GRPCStatus: telemetry.GRPC(14),
 		Cause:      failures.FilterFailed,
-		Reason:     "Wasm plugin " + f.plugin.name + " failed: " + err.Error(),
+		Reason:     "Wasm plugin " + s.filter.plugin.name + " failed: " + reason,
 	}
 }
 
