@@ -29,7 +29,8 @@ import "net/netip"
 //     the fix for CVE-2026-26308. For the headers that Envoy coalesces into one
 //     line (see [OneLine]), Envoy tests only the joined value. Here an allow
 //     requires both the joined value and each line to match, and a deny also
-//     matches on any single line.
+//     matches on any single line, because a Go handler sees each line. The
+//     proxy joins those headers first, and so decides as Envoy does.
 //   - Envoy treats a peer without an IP address as outside every range, so a
 //     deny by address does not stop it. Here an unknown address matches no
 //     allow and matches every deny.

@@ -21,7 +21,6 @@ import (
 // RequestHeaders should be h. Call ApplyRequest once per request, not once per
 // attempt.
 func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *telemetry.Record) {
-	// Not earlier, because policies check each line of a repeated header.
 	h.Fields.JoinRepeated(header.RequestHeaders)
 	if choice != nil {
 		choice.RequestHeaders.applyToRequest(h, rec)

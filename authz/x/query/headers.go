@@ -3,16 +3,24 @@ package query
 import (
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
 )
 
 // Header returns the value of the named header, with repeated lines joined by
 // commas. It returns false if q has no such header.
 func (q *Query) Header(name string) (value string, found bool) {
-	for _, h := range q.Headers {
+	return requestHeaderList(q.Headers).joined(name)
+}
+
+// joined implements [Query.Header]. As in a proxy, an empty line adds no comma
+// to a header that [authz.OneLine] lists.
+func (l requestHeaderList) joined(name string) (value string, found bool) {
+	for _, h := range l {
 		if !strings.EqualFold(h.Name, name) {
 			continue
 		}
-		if found {
+		if found && (!authz.OneLine(name) || (value != "" && h.Value != "")) {
 			value += ","
 		}
 		value += h.Value

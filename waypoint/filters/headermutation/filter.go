@@ -159,7 +159,7 @@ func checkHeaderMutable(name string) error {
 
 // applyMutations applies the given mutations to the headers h in order. Format
 // strings read their values from the telemetry record r.
-func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
+func applyMutations(steps []mutation, h *header.Fields, section header.Section, r *telemetry.Record) {
 	for i := range steps {
 		m := &steps[i]
 		if m.headersToRemoveMatcher != nil {
@@ -181,6 +181,7 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 			h.SetByName(m.Name, v)
 		default:
 			h.Append(m.Name, v)
+			h.JoinRepeated(section) // the next step may read the header
 		}
 	}
 }
@@ -211,10 +212,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		// the request.
 		x.SetPrivateData(f, levels)
 	}
-	applyMutations(f.mutations.request, &x.Request.Fields, x.Record)
+	applyMutations(f.mutations.request, &x.Request.Fields, header.RequestHeaders, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutationLists); ok { // some levels only toggle the filter
-			applyMutations(m.request, &x.Request.Fields, x.Record)
+			applyMutations(m.request, &x.Request.Fields, header.RequestHeaders, x.Record)
 		}
 	}
 	return filter.Continue
@@ -234,10 +235,10 @@ func (f *httpFilter) mutateResponse(x *filter.Exchange, levels []any) {
 		return
 	}
 	x.Record.ResponseHeaders = x.Response // for %RESP(...)%
-	applyMutations(f.mutations.response, &x.Response.Fields, x.Record)
+	applyMutations(f.mutations.response, &x.Response.Fields, header.ResponseHeaders, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutationLists); ok {
-			applyMutations(m.response, &x.Response.Fields, x.Record)
+			applyMutations(m.response, &x.Response.Fields, header.ResponseHeaders, x.Record)
 		}
 	}
 }

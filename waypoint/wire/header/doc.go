@@ -6,9 +6,10 @@
 // small integer, an [ID], when the message is parsed. A filter can then find
 // the header by comparing one byte instead of a string.
 //
-// Headers keep their order, and repeated headers stay separate. Joining
-// repeated headers with a comma is what made CVE-2026-26308 possible, so a
-// caller that needs a single value must choose how to combine them.
+// Headers keep their order, and repeated headers stay separate, except for those
+// that [Fields.JoinRepeated] joins as Envoy does. Joining all repeated headers
+// with a comma is what made CVE-2026-26308 possible, so a caller that needs a
+// single value must choose how to combine them.
 //
 // Names and values are substrings of one string that the codec builds from the
 // whole header block. Retaining a value keeps only that string alive, and its

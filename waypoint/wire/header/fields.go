@@ -29,14 +29,19 @@ type Fields struct {
 	list []Field
 	// presentIDs contains the IDs that occur in list. The proxy looks up about
 	// forty names in a request that typically has five of them, so most lookups
-	// need not scan the list.
+	// need not scan the list. It also holds the flag appendedSinceJoin.
 	presentIDs IDSet
 }
 
 // An IDSet is a set of well-known header names.
 type IDSet uint64
 
-const _ = uint(64 - idCount) // fails to compile if IDs outnumber bits
+// appendedSinceJoin is set in Fields.presentIDs if a line was appended after the
+// last call of [Fields.JoinRepeated]. It uses a bit that no ID has, because a
+// separate field would enlarge every message.
+const appendedSinceJoin IDSet = 1 << 63
+
+const _ = uint(63 - idCount) // fails to compile if IDs outnumber the other bits
 
 // NewIDSet returns the set that contains ids.
 func NewIDSet(ids ...ID) (s IDSet) {
@@ -83,12 +88,14 @@ func (f *Fields) Lines(yield func(name, value string) bool) {
 func (f *Fields) Append(name, value string) {
 	id := Lookup(name)
 	f.presentIDs.add(id)
+	f.presentIDs |= appendedSinceJoin
 	f.list = append(f.list, Field{Name: name, Value: value, WellKnownID: id})
 }
 
 // AppendByID adds a well-known header at the end of f.
 func (f *Fields) AppendByID(id ID, value string) {
 	f.presentIDs.add(id)
+	f.presentIDs |= appendedSinceJoin
 	f.list = append(f.list, Field{Name: namesByID[id], Value: value, WellKnownID: id})
 }
 
@@ -233,7 +240,7 @@ func (f *Fields) DelByName(name string) {
 // DelFunc removes the header lines for which drop returns true.
 func (f *Fields) DelFunc(drop func(*Field) bool) {
 	f.deleteFrom(0, drop)
-	f.presentIDs = 0
+	f.presentIDs &= appendedSinceJoin
 	for i := range f.list {
 		f.presentIDs.add(f.list[i].WellKnownID)
 	}

@@ -38,6 +38,33 @@ func TestJoinRepeatedMatchesModel(t *testing.T) {
 	}
 }
 
+// TestJoinRepeatedSeesLaterLines verifies that no change to the fields makes
+// JoinRepeated skip a line that was added after its last call.
+func TestJoinRepeatedSeesLaterLines(t *testing.T) {
+	for name, change := range map[string]func(*Fields){
+		"Append":     func(f *Fields) { f.Append("user-agent", "b") },
+		"AppendByID": func(f *Fields) { f.AppendByID(UserAgent, "b") },
+		"DelFunc": func(f *Fields) {
+			f.Append("user-agent", "b")
+			f.DelFunc(func(*Field) bool { return false })
+		},
+		"CopyFrom": func(f *Fields) {
+			other := f.Clone()
+			other.Append("user-agent", "b")
+			f.CopyFrom(&other)
+		},
+	} {
+		var f Fields
+		f.Append("user-agent", "a")
+		f.JoinRepeated(RequestHeaders)
+		change(&f)
+		f.JoinRepeated(RequestHeaders)
+		if got := f.Value(UserAgent); got != "a,b" {
+			t.Errorf("after %s: user-agent = %q, want a,b", name, got)
+		}
+	}
+}
+
 func BenchmarkJoinRepeatedWithoutRepeats(b *testing.B) {
 	var f Fields
 	for name := range strings.FieldsSeq("user-agent accept accept-language accept-encoding cookie x-forwarded-proto x-request-id") {
@@ -45,6 +72,6 @@ func BenchmarkJoinRepeatedWithoutRepeats(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		f.JoinRepeated(RequestHeaders)
+		f.joinRepeated(RequestHeaders)
 	}
 }
