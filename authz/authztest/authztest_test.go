@@ -1,12 +1,14 @@
 package authztest_test
 
 import (
+	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/authztest"
+	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -73,4 +75,38 @@ cases:
 	testutil.WriteFile(t, "server.yaml", strings.ReplaceAll(cases, "DIFFERS", "deny"))
 	authztest.Run(t, "p.yaml", "mesh.yaml")
 	authztest.Middleware{}.Run(t, "p.yaml", "server.yaml")
+}
+
+// TestMiddlewareWarnsAboutUnknownPort verifies that a case that depends on an
+// unknown port passes with a warning, and that other cases get none.
+func TestMiddlewareWarnsAboutUnknownPort(t *testing.T) {
+	const requireToken = `action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}, ` +
+		`{from: [{source: {notRequestPrincipals: ["*"]}}], to: [{operation: {ports: ["80"]}}]}]`
+	const allowPort = `rules: [{to: [{operation: {methods: [GET], ports: ["80"]}}]}]`
+	for _, c := range []struct {
+		name, policy, testCase string
+		option                 uint16
+		wantWarning            bool
+	}{
+		{"denied on one port", requireToken, `to: GET /, expect: deny`, 0, true},
+		{"the option sets the port", requireToken, `to: GET /, expect: deny`, 80, false},
+		{"the case sets the port", requireToken, `to: GET /, port: 80, expect: deny`, 0, false},
+		{"denied on every port", requireToken, `to: GET /admin, expect: deny`, 0, false},
+		{"allowed on every port", requireToken, `to: GET /, jwt: {iss: a, sub: b}, expect: allow`, 0, false},
+		{"allowed on one port", allowPort, `to: GET /, expect: deny`, 0, true},
+		{"allowed on no port", allowPort, `to: POST /, expect: deny`, 0, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			testutil.WriteFile(t, "p.yaml", "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"+
+				"metadata: {name: p, namespace: shop}\nspec: {"+c.policy+"}\n")
+			testutil.WriteFile(t, "cases.yaml", "cases:\n- {name: example, from: web/front, "+c.testCase+"}\n")
+			var log testutil.Buffer
+			o := httpauthz.Options{Port: c.option, Log: slog.New(slog.NewTextHandler(&log, nil))}
+			authztest.Middleware{HTTP: o}.Run(t, "p.yaml", "cases.yaml")
+			if got := strings.Contains(log.String(), "set Options.Port"); got != c.wantWarning {
+				t.Errorf("logged a warning = %v, want %v:\n%s", got, c.wantWarning, log.String())
+			}
+		})
+	}
 }
