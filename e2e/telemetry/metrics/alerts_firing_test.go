@@ -265,6 +265,34 @@ type scrapedSample struct {
 // its difference between before and after.
 func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[string]bool {
 	t.Helper()
+	firing := map[string]bool{}
+	runAlertRules(t, 15*time.Second, 12*time.Minute,
+		func(step int, elapsed time.Duration) (samples []scrapedSample) {
+			for key, s := range after {
+				if s.isCounter {
+					s.value += float64(step) * (s.value - before[key].value)
+				} else if strings.Contains(key, "_behind_seconds") { // an age keeps growing with time
+					s.value += elapsed.Seconds()
+				}
+				samples = append(samples, s)
+			}
+			return samples
+		},
+		func(_ time.Duration, r *rules.AlertingRule) {
+			firing[r.Name()] = firing[r.Name()] || r.State() == rules.StateFiring
+		})
+	return firing
+}
+
+// runAlertRules evaluates the Helm chart's alert rules with Prometheus's rule
+// engine, once per interval of simulated time. At each step, it stores the samples
+// that scrape returns, and then passes each evaluated rule to observe.
+func runAlertRules(
+	t *testing.T, interval, duration time.Duration,
+	scrape func(step int, elapsed time.Duration) []scrapedSample,
+	observe func(elapsed time.Duration, r *rules.AlertingRule),
+) {
+	t.Helper()
 	db, err := tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
 	testutil.NoError(t, err)
 	defer func() { testutil.NoError(t, db.Close()) }()
@@ -284,32 +312,25 @@ func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[st
 		Parser:               parser.NewParser(parser.Options{}),
 		NameValidationScheme: model.LegacyValidation,
 	})
-	const interval = 15 * time.Second
 	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false,
 		"../../../charts/waypoint/alerts.yaml")
 	testutil.NoError(t, errors.Join(errs...))
-	start := time.Now().Add(-12 * time.Minute)
-	firing := map[string]bool{}
-	for step := range 48 {
-		at := start.Add(time.Duration(step) * interval)
+	start := time.Now().Add(-duration)
+	for step := range int(duration / interval) {
+		elapsed := time.Duration(step) * interval
+		at := start.Add(elapsed)
 		app := db.Appender(t.Context())
-		for key, s := range after {
-			v := s.value
-			if s.isCounter {
-				v += float64(step) * (s.value - before[key].value)
-			} else if strings.Contains(key, "_behind_seconds") { // an age keeps growing with time
-				v += (time.Duration(step) * interval).Seconds()
-			}
-			_, err := app.Append(storage.SeriesRef(0), s.labels, at.UnixMilli(), v)
+		for _, s := range scrape(step, elapsed) {
+			_, err := app.Append(storage.SeriesRef(0), s.labels, at.UnixMilli(), s.value)
 			testutil.NoError(t, err)
 		}
 		testutil.NoError(t, app.Commit())
 		for _, g := range groups {
 			g.Eval(t.Context(), at)
 			for _, r := range g.AlertingRules() {
-				firing[r.Name()] = firing[r.Name()] || r.State() == rules.StateFiring
+				testutil.NoError(t, r.LastError())
+				observe(elapsed, r)
 			}
 		}
 	}
-	return firing
 }
