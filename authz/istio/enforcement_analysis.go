@@ -1,6 +1,7 @@
 package istio
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 
@@ -141,11 +142,11 @@ func (g *Gateway) account() (namespace, account string) {
 	return g.Namespace, g.ServiceAccount
 }
 
-// principal returns the gateway's identity as it is written in a policy, using
-// the default trust domain cluster.local.
-func (g *Gateway) principal() string {
+// principal returns the identity of g as it is written in a policy.
+func (m *Mesh) principal(g *Gateway) string {
 	ns, sa := g.account()
-	return istioname.Principal{TrustDomain: "cluster.local", Namespace: ns, ServiceAccount: sa}.String()
+	domain := cmp.Or(m.TrustDomain, defaultTrustDomain)
+	return istioname.Principal{TrustDomain: domain, Namespace: ns, ServiceAccount: sa}.String()
 }
 
 // portsByProtocol returns the service's port numbers, split into those that a

@@ -132,7 +132,7 @@ func (an *analyzer) analyzeWaypointWidePolicy(g *Gateway) {
 		}
 	}
 	for _, s := range an.servicesReachableWithoutWaypoint(g) {
-		an.addWarning(pitfallWaypointBypass, "", s.Object, g.principal())
+		an.checkBypass(s, g)
 	}
 	used := len(an.mesh.servicesByWaypoint[g]) > 0 ||
 		(an.mesh.waypointsUsedByWorkloads[g.Namespace+"/"+g.Name] && g.Takes("workload"))
@@ -229,9 +229,12 @@ func (an *analyzer) checkTCPPorts(s *Service) {
 // checkBypass reports a pitfall if clients can reach the workloads of s without
 // passing through its waypoint g.
 func (an *analyzer) checkBypass(s *Service, g *Gateway) {
-	if an.allowsWaypointBypass(s) {
-		an.addWarning(pitfallWaypointBypass, "", s.Object, g.principal())
+	if !an.allowsWaypointBypass(s) {
+		return
 	}
+	t := an.newPitfall(pitfallWaypointBypass, "", s.Object, an.mesh.principal(g))
+	t.Service = s.Object
+	an.addPitfall(t)
 }
 
 // allowsWaypointBypass reports whether s has workloads in the mesh that any

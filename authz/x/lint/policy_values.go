@@ -58,7 +58,7 @@ func parseCIDR(s string) (netip.Prefix, bool) {
 	return p.Masked(), err == nil
 }
 
-func allMatch(list []string, f func(string) bool) bool {
+func allMatch[T any](list []T, f func(T) bool) bool {
 	for _, v := range list {
 		if !f(v) {
 			return false

@@ -26,7 +26,7 @@ type candidatePods struct {
 func (f *pathFinder) findWorkloadPaths() {
 	o := f.foundPaths.Destination
 	var cases []candidatePods
-	for _, w := range f.manifests.Workloads(o.Namespace) {
+	for _, w := range f.manifests.WorkloadsWithLabels(o.Namespace, f.workloadLabels) {
 		if w.Name == o.Name {
 			cases = append(cases, candidatePods{Workload: *w, workloadRef: o})
 		}
@@ -234,8 +234,9 @@ func (f *pathFinder) guessPodLabelsFromSelectors(
 	base candidatePods, canHaveLabels func(labels map[string]string) bool,
 ) []candidatePods {
 	out := []candidatePods{base}
-	if f.manifests.IsComplete(manifest.KindWorkload, base.Namespace) {
-		return out // there are no pods whose labels are unknown
+	// If the input has all workloads, there are no pods whose labels are unknown.
+	if f.skipsLabelGuesses || f.manifests.IsComplete(manifest.KindWorkload, base.Namespace) {
+		return out
 	}
 	var selectors []map[string]string
 	for _, p := range f.manifests.PoliciesWithWorkloadSelector(base.Namespace) {

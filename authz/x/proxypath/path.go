@@ -71,6 +71,11 @@ type Options struct {
 	// because it was taken from a log. The destination then does not need to be
 	// in the input.
 	SkipNameCheck bool
+
+	// skipsLabelGuesses gives pods that are not in the input only their known labels.
+	skipsLabelGuesses bool
+	// workloadLabels, if known, speed up the search for the workload that TargetName names.
+	workloadLabels map[string]string
 }
 
 // A Chains lists the sequences of proxies that a request may pass through to

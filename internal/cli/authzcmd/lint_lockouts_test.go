@@ -1,0 +1,116 @@
+package authzcmd
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+)
+
+const (
+	lockoutFinding = "[waypoint-denied]"
+	noLockout      = "!" + lockoutFinding
+	lintFile       = "lint m.yaml"
+	fromWaypoint   = "principals: [cluster.local/ns/shop/sa/waypoint]"
+)
+
+// These objects put the Service cart behind a waypoint that admits one client.
+var (
+	lockoutNamespace = shopNamespaceYAML(useWaypointLabels)
+	lockoutGateway   = gatewayYAML("waypoint", "istio-waypoint", "")
+	lockoutClients   = allowRulesYAML("clients", cartTargetRef, podRuleYAML("principals: ["+frontPrincipal+"]", ""))
+	lockoutCart      = serviceYAML("cart", "") + cartDeploymentYAML("") + lockoutClients
+	lockoutMesh      = lockoutNamespace + lockoutGateway + lockoutCart
+	defaultDeny      = policyYAML("nothing", "")
+)
+
+func cartPodsAllow(source, operation string) string {
+	return allowRulesYAML("pods", cartSelector, podRuleYAML(source, operation))
+}
+
+func disablingRule(rule, policy string) string {
+	return strings.Replace(policy, "metadata: {", "metadata: {annotations: {"+lint.DisableAnnotation+": "+rule+"}, ", 1)
+}
+
+func TestLintNamesAssumptionsOfLockout(t *testing.T) {
+	files := filesFromManifests
+	labeled := strings.Replace(lockoutCart, "labels: {}", "labels: {istio.io/use-waypoint: waypoint}", 1)
+	scraped := cartPodsAllow("namespaces: [monitoring]", `ports: ["9090"]`)
+	runCommandCases(t, []commandCase{
+		{"nothing is missing", files(lockoutMesh, scraped), lintFile, exitDenied, "!assumes"},
+		{"no Namespace", files(lockoutGateway, lockoutCart, defaultDeny), lintFile, exitDenied, "The Namespace is not in the input"},
+		{"no Gateway", files(lockoutNamespace, lockoutCart, defaultDeny), lintFile, exitDenied, "The Gateway is not in the input"},
+		{"neither", files(labeled, defaultDeny), lintFile, exitOK, noLockout},
+		{
+			"another repository", files(lockoutMesh, defaultDeny), lintFile, exitDenied,
+			"in another repository, add it to the input, or annotate this one with lint.gowaypoint.io/disable: waypoint-denied",
+		},
+		{"that annotation", files(lockoutNamespace, lockoutCart, disablingRule("waypoint-denied", defaultDeny)), lintFile, exitOK, noLockout},
+		{"an accepted selector", files(lockoutNamespace, lockoutCart, disablingRule("selector-behind-waypoint", scraped)), lintFile, exitOK, noLockout},
+		{"a dry run", files(lockoutNamespace, lockoutCart, strings.Replace(defaultDeny, "metadata: {",
+			`metadata: {annotations: {istio.io/dry-run: "true"}, `, 1)), lintFile, exitDenied, noLockout},
+		{
+			"a Gateway that may set an account", files(lockoutNamespace, lockoutCart, cartPodsAllow("serviceAccounts: [shop-waypoint]", "")),
+			lintFile, exitOK, noLockout,
+		},
+		{"one that does not", files(lockoutMesh, cartPodsAllow("serviceAccounts: [shop-waypoint]", "")), lintFile, exitDenied, lockoutFinding},
+	})
+}
+
+func TestLintFindsLockoutOfSomePods(t *testing.T) {
+	files := filesFromManifests
+	twoPorts := strings.Replace(lockoutMesh, "targetPort: 8080}", "targetPort: 8080}, {name: http-admin, port: 81, targetPort: 8081}", 1)
+	onFirstPort := cartPodsAllow(fromWaypoint, `ports: ["8080"]`)
+	forAdmin := allowRulesYAML("admin", cartTargetRef, podRuleYAML("namespaces: [ops]", `ports: ["81"]`))
+	second := strings.Replace(cartDeploymentYAML("version: v2"), "name: cart", "name: cart-v2", 1)
+	onlySecond := allowRulesYAML("pods", "selector: {matchLabels: {version: v2}}", podRuleYAML(fromWaypoint, ""))
+	backend := objectYAML("v1", "Service", "next", "istio.io/use-waypoint: none", "selector: {app: next}, ports: [{name: http, port: 80}]") +
+		httpRouteYAML("split", `kind: Service, group: "", name: cart`, "{backendRefs: [{name: cart, port: 80}, {name: next, port: 80}]}")
+	headless := strings.Replace(lockoutNamespace+lockoutGateway+serviceYAML("cart", "clusterIP: None, "), "port: 80,", "port: 8080,", 1)
+	withSidecars := strings.Replace(lockoutMesh, ambientLabel, sidecarInjectionLabel, 1)
+	runCommandCases(t, []commandCase{
+		{"a port that may be closed on purpose", files(twoPorts, onFirstPort), lintFile, exitOK, noLockout},
+		{"a port that the waypoint opens", files(twoPorts, onFirstPort, forAdmin), lintFile, exitDenied, "on the target port 8081"},
+		{
+			"the Service's number for one port", files(twoPorts, cartPodsAllow(fromWaypoint, `ports: ["8080", "81"]`)),
+			lintFile, exitDenied, "on the target port 8081",
+		},
+		{"one of two workloads", files(lockoutNamespace, lockoutCart, second, defaultDeny, onlySecond), lintFile, exitDenied, "of Workload shop/cart sees"},
+		{"the backend of a route", files(lockoutMesh, backend, defaultDeny, onFirstPort), lintFile, exitDenied, "the pods of Service/shop/next"},
+		{"a headless Service", files(headless, cartDeploymentYAML(""), cartPodsAllow("namespaces: [web]", "")), lintFile, exitOK, noLockout},
+		{"a sidecar", files(withSidecars, defaultDeny), lintFile, exitDenied, "the sidecar of Workload shop/cart"},
+		{"a sidecar that admits one method", files(withSidecars, cartPodsAllow(fromWaypoint, "methods: [POST]")), lintFile, exitOK, noLockout},
+		{
+			"an address that the waypoint may have", files(lockoutNamespace, lockoutCart, cartPodsAllow("ipBlocks: [10.0.0.0/8]", "")),
+			lintFile, exitOK, noLockout,
+		},
+		{
+			"a DENY rule", files(lockoutNamespace, lockoutCart, allowRulesYAML("deny", cartSelector+", action: DENY",
+				podRuleYAML("ipBlocks: [10.0.0.0/8]", `ports: ["1"]`), podRuleYAML("notNamespaces: [web]", ""))),
+			lintFile, exitDenied, "shop/deny spec.rules[1] " + lockoutFinding,
+		},
+	})
+}
+
+func TestLintReportsNoLockoutThatRestsOnDefaultTrustDomain(t *testing.T) {
+	files := filesFromManifests
+	const inCorp = "principals: [corp.example/ns/shop/sa/waypoint]"
+	admitted := files(lockoutMesh, cartPodsAllow(inCorp, ""))
+	other := serviceYAML("mail", "") + allowRulesYAML("mail", "selector: {matchLabels: {app: mail}}", podRuleYAML(fromWaypoint, ""))
+	runCommandCases(t, []commandCase{
+		{"unstated", admitted, lintFile, exitOK, noLockout},
+		{"stated", admitted, lintFile + " --trust-domain corp.example", exitOK, noLockout},
+		{"stated as the default", admitted, lintFile + " --trust-domain cluster.local", exitDenied, lockoutFinding},
+		{"a prefix", files(lockoutNamespace, lockoutCart, cartPodsAllow(`principals: ["corp.example/*"]`, "")), lintFile, exitOK, noLockout},
+		{"the wrong port in any domain", files(lockoutMesh, cartPodsAllow(inCorp, `ports: ["80"]`)), lintFile, exitDenied, lockoutFinding},
+		{"two domains at once", files(lockoutMesh, cartPodsAllow(inCorp, ""), other), lintFile, exitDenied, lockoutFinding},
+		{
+			"no alias at ztunnel", files(lockoutMesh, cartPodsAllow(fromWaypoint, "")), lintFile + " --trust-domain corp.example",
+			exitDenied, "admit corp.example/ns/shop/sa/waypoint",
+		},
+		{
+			"the hint names the stated domain", files(lockoutMesh, defaultDeny), lintFile + " --trust-domain corp.example",
+			exitDenied, "Add principal corp.example/ns/shop/sa/waypoint",
+		},
+	})
+}
