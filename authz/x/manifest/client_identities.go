@@ -35,11 +35,18 @@ func (ni *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 				CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.stringField("schedule")})
 		}
 	}
+	if o.Kind == "Pod" {
+		ni.addPod(o.root, w)
+	}
+}
+
+// addPod records the addresses of pod, which belongs to w.
+func (ni *nameIndex) addPod(pod *documentNode, w parsedWorkload) {
 	// A pod on the host network shares its address, and a finished pod's
 	// address may have been reused.
-	status := o.root.memberValue("status")
+	status := pod.memberValue("status")
 	phase := status.stringField("phase")
-	if o.Kind != "Pod" || w.template.HostNetwork || phase == "Succeeded" || phase == "Failed" {
+	if w.Name == "" || w.template.HostNetwork || phase == "Succeeded" || phase == "Failed" {
 		return
 	}
 	addresses := []string{status.stringField("podIP")}

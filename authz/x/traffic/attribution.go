@@ -15,6 +15,8 @@ type Attribution struct {
 	set *manifest.Set
 	// routedFrom lists the other Services whose routes lead to a Service.
 	routedFrom map[istio.Object][]istio.Object
+	// backends is the inverse of routedFrom.
+	backends map[istio.Object][]istio.Object
 	// responding lists the Services with a route that has no backend, and opaque
 	// those with a route that the model does not understand.
 	responding, opaque []istio.Object
@@ -27,6 +29,7 @@ func NewAttribution(set *manifest.Set) *Attribution {
 	a := &Attribution{
 		set:        set,
 		routedFrom: map[istio.Object][]istio.Object{},
+		backends:   map[istio.Object][]istio.Object{},
 		routesTo:   map[istio.Object][]string{},
 	}
 	for i := range set.Mesh.Services {
@@ -38,6 +41,7 @@ func NewAttribution(set *manifest.Set) *Attribution {
 				}
 				for _, b := range rule.Backends {
 					if to, ok := set.ServiceForHost(b.Host, route.Namespace); ok && !sameObject(to, s) {
+						a.backends[s] = appendOnce(a.backends[s], to)
 						to.Group = ""
 						a.routedFrom[to] = appendOnce(a.routedFrom[to], s)
 						a.routesTo[to] = appendOnce(a.routesTo[to], route.Kind+" "+route.Namespace+"/"+route.Name)
@@ -54,6 +58,9 @@ func NewAttribution(set *manifest.Set) *Attribution {
 	}
 	return a
 }
+
+// Backends returns the other Services to which the routes of service lead.
+func (a *Attribution) Backends(service istio.Object) []istio.Object { return a.backends[service] }
 
 func sameObject(a, b istio.Object) bool { return manifest.ObjectName(a) == manifest.ObjectName(b) }
 

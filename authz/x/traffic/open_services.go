@@ -12,16 +12,19 @@ import (
 
 // OpenServices returns the sorted names of the Services and ServiceEntries in set
 // that any client in the mesh can call, other than those of waypoints and gateways.
-// Dry-run policies do not count.
+// Dry-run policies do not count. If namespaces are given, it considers only those.
 //
 // A Service is open if the first proxy on a path to it has no ALLOW policy, unless
 // another policy denies every request of an unknown client. An ALLOW policy for the
 // pods behind a waypoint does not help, because it sees only the waypoint.
-func OpenServices(set *manifest.Set) []string {
+func OpenServices(set *manifest.Set, namespaces ...string) []string {
 	replayer := Replayer{Manifests: set}
 	var open []string
 	for i := range set.Mesh.Services {
 		s := &set.Mesh.Services[i]
+		if len(namespaces) > 0 && !slices.Contains(namespaces, s.Namespace) {
+			continue
+		}
 		g := set.GatewayByName(s.Namespace, s.Name)
 		if (g != nil && g.IsWaypoint()) || set.IsGateway(s.Namespace, s.Selector) {
 			continue

@@ -65,9 +65,11 @@ const (
 )
 
 // policyVersion returns the version that the waypoint reports for cart.
-func policyVersion(set *manifest.Set) string {
+func policyVersion(set *manifest.Set) string { return policyVersionIn("shop", set) }
+
+func policyVersionIn(namespace string, set *manifest.Set) string {
 	p, _ := newPolicies(set, Options{}.PathOptions)
-	proxy := p.waypointOf(istio.Object{Kind: "Service", Namespace: "shop", Name: "cart"}, "", false)
+	proxy := p.waypointOf(istio.Object{Kind: "Service", Namespace: namespace, Name: "cart"}, "", false)
 	if proxy == nil {
 		return ""
 	}
