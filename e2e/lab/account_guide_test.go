@@ -89,13 +89,11 @@ func (mt *meshTest) testAccountGuide(ctx context.Context, t *testing.T) {
 	if len(commands) != 4 {
 		t.Fatalf("the guide has the commands %q, want apply, status, canary and delete", commands)
 	}
-	copyObjects := find(readGuide("least-privilege"), "```sh\n(mkdir mesh[^`]*)```")
-	copyObjects = strings.Replace(copyObjects, "get namespace shop", "get namespace "+namespace, 1)
 	for _, command := range commands {
 		if strings.HasPrefix(command, "waypoint delete ") {
 			stage("the policies pass lint", func(a *accountTest) {
 				// The disabled rule is about the method in this test's own policy.
-				a.run("cd "+a.t.TempDir()+"\n"+copyObjects+"waypoint authz lint mesh/ --disable l7-on-tcp-port", 0)
+				a.run("w authz lint --cluster --disable l7-on-tcp-port", 0)
 			})
 		}
 		stage(strings.Fields(command)[1], func(a *accountTest) {

@@ -126,6 +126,7 @@ func (mt *meshTest) commandSteps() []step {
 		{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
 		{"an account's waypoint survives later changes", mt.testAccounts},
 		{"the guide to an account's waypoint keeps strangers out", mt.testAccountGuide},
+		{"the least-privilege guide closes a namespace", mt.testLeastPrivilegeGuide},
 		{"the upgrade guide replaces the image", mt.testUpgradeGuide},
 	}
 }

@@ -52,7 +52,8 @@ func followLeastPrivilegeGuide(t *testing.T, isShared bool) {
 		idlePod     = "Deployment/shop/idle"
 		blocked     = "Deployment/web/blocked"
 	)
-	g := readGuide(t, "least-privilege")
+	// This mesh has no API server. The lab follows the guide with one.
+	g := guide(strings.ReplaceAll(string(readGuide(t, "least-privilege")), "--cluster -n shop", "-f mesh/"))
 	prometheus := startPrometheus(t)
 	m := withAll(shop(join(ambient, useWaypoint), "shop"), newWaypoint("service"),
 		newDeployment("shop/idle", "app: idle"), newService("shop/idle", "app: idle"),
@@ -106,10 +107,13 @@ func followLeastPrivilegeGuide(t *testing.T, isShared bool) {
 		"rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/blocked]}}]}]")
 	run("observe", metricsOf(m.With(block), append(calls([]string{blocked}, cartService), admitted...)...), 0)
 	suggestion := run("suggest", nil, 0, secondService+" gets no policy", idleService+" gets no policy")
-	// The real policy has more lines, because it also admits the ingress gateway.
-	_, shownPolicy, _ := strings.Cut(string(g), "```yaml\n")
-	shownPolicy, _, _ = strings.Cut(shownPolicy, "```")
-	for line := range strings.Lines(strings.Replace(shownPolicy, "/ns/shop/", "/ns/"+waypointNamespace+"/", 1)) {
+	// The real policy for the pods has more lines, because it also admits the ingress gateway.
+	var shownPolicies string
+	for _, block := range strings.Split(string(g), "```yaml\n")[1:3] {
+		policy, _, _ := strings.Cut(block, "```")
+		shownPolicies += policy
+	}
+	for line := range strings.Lines(strings.Replace(shownPolicies, "/shop/sa/waypoint", "/"+waypointNamespace+"/sa/waypoint", 1)) {
 		if !strings.Contains(suggestion, line) {
 			t.Errorf("the guide shows the line %q, which suggest does not write:\n%s", line, suggestion)
 		}

@@ -123,14 +123,15 @@ func (e *cliTestEnv) startPrometheus(config string, args ...string) {
 }
 
 // leastPrivilegeGuideCommands returns the observe, suggest and ready command
-// lines as they appear in the least-privilege guide.
+// lines as they appear in the least-privilege guide. The directory mesh takes the
+// place of the cluster, with which the lab runs them.
 func leastPrivilegeGuideCommands(t *testing.T) (observe, suggest, ready string) {
 	t.Helper()
 	page := testutil.ReadFile(t, "../../../docs/guides/least-privilege.md")
 	var commands []string
 	for line := range strings.Lines(page) {
 		if strings.HasPrefix(line, "waypoint ") {
-			commands = append(commands, strings.TrimSpace(line))
+			commands = append(commands, strings.Replace(strings.TrimSpace(line), "--cluster -n shop", "-f mesh/", 1))
 		}
 	}
 	if len(commands) != 3 {
