@@ -181,14 +181,15 @@ func (a *accountTest) secondService() {
 func (a *accountTest) gatewayMadeByHand() {
 	const pod = "k get pods -l gateway.networking.k8s.io/gateway-name=cart-waypoint -o name"
 	const restart = "waypoint by-name/cart-waypoint will restart"
+	const patched = "/cart-waypoint patched"
 	a.run("gateway cart-waypoint; guard cart-waypoint; service internal; k label service cart istio.io/use-waypoint=cart-waypoint", 0)
 	a.await("cart", enforced)
 	a.await("internal", unenforced)
 	a.run("w status cart-waypoint --wait 30s", 0, "/internal of service account cart does not use", "The repair restarts waypoint")
 
 	// The notice comes first, and exactly if the pod is replaced.
-	out := a.run(`old=$(`+pod+`); printed w status cart-waypoint; k wait --for=delete $old --timeout 2m`, 0, restart, "configured")
-	if strings.Index(out, restart) > strings.Index(out, "configured") {
+	out := a.run(`old=$(`+pod+`); printed w status cart-waypoint; k wait --for=delete $old --timeout 2m`, 0, restart, patched)
+	if strings.Index(out, restart) > strings.Index(out, patched) {
 		a.t.Error("apply announces the restart after it has changed the Gateway")
 	}
 	a.await("internal", enforced)

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"encoding/json"
 	"maps"
 	"reflect"
 )
@@ -40,11 +39,11 @@ func findRestarts(steps []KubectlStep) (all []*restart) {
 func (s *KubectlStep) restartByIstiod() *restart {
 	g := s.target
 	isManagedGateway := g != nil && g.Kind == "Gateway" && !g.isManualGateway()
-	if !isManagedGateway || s.patch == nil {
+	if !isManagedGateway || s.patch == nil || s.patch.mergePatch == nil {
 		return nil
 	}
-	edited := s.editedTarget()
-	if edited == nil || edited.podInputs().equal(g.podInputs()) {
+	edited := newKubeObject(mergePatch(g.decode(), s.patch.mergePatch))
+	if edited.podInputs().equal(g.podInputs()) {
 		return nil
 	}
 	r := &restart{waypoint: waypointRef{g.namespace(), g.Metadata.Name}, reason: "its Gateway changes"}
@@ -52,25 +51,6 @@ func (s *KubectlStep) restartByIstiod() *restart {
 		r.newImage = &image
 	}
 	return r
-}
-
-// editedTarget returns the target of s after the step, or nil if s deletes it.
-func (s *KubectlStep) editedTarget() *kubeObject {
-	if s.patch.mergePatch == nil {
-		return nil
-	}
-	edited := s.target.decode()
-	var lastApplied jsonObject
-	err := json.Unmarshal([]byte(s.target.Metadata.Annotations[lastAppliedAnnotation]), &lastApplied)
-	if err == nil && s.StdinManifest != "" {
-		// "kubectl apply" removes what only the previous manifest had.
-		for _, field := range []string{"labels", "annotations"} {
-			for name := range objectAt(lastApplied, "metadata", field) {
-				delete(objectAt(edited, "metadata", field), name)
-			}
-		}
-	}
-	return newKubeObject(mergePatch(edited, s.patch.mergePatch))
 }
 
 // podInputs is what istiod copies from a Gateway to its pod template.
