@@ -16,7 +16,8 @@ func (m ManagedFields) Deployer() string {
 		name, _ := entry["manager"].(string)
 		fields, _ := entry["fieldsV1"].(map[string]any)
 		clientSide := strings.HasPrefix(name, "kubectl") && entry["operation"] != "Apply"
-		if fields["f:spec"] != nil && !clientSide && name != "istioctl" && name != "before-first-apply" {
+		wroteSpec := fields["f:spec"] != nil && entry["subresource"] == nil // an autoscaler uses "scale"
+		if wroteSpec && !clientSide && name != "istioctl" && name != "before-first-apply" {
 			return name
 		}
 	}

@@ -16,7 +16,8 @@ import (
 // restrictedKubectl is a script that responds to "get -o json KINDS". Its cluster
 // has no TrafficExtension CRD and forbids reading Telemetries. A call fails if
 // any of its kinds does.
-const restrictedKubectl = `case "$4" in
+const restrictedKubectl = `[ "$4" != --show-managed-fields ] || shift
+case "$4" in
 *trafficextensions*) echo "error: the server doesn't have a resource type \"trafficextensions\"" >&2; exit 1 ;;
 *telemetries*) echo 'Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden' >&2; exit 1 ;;
 namespace) echo '{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}' ;;
