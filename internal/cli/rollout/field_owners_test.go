@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,62 +10,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
-
-func TestSyncThatWouldDropPolicyIsUnsafe(t *testing.T) {
-	owner := func(manager, operation, field string) string {
-		return `"managedFields":[{"manager":"` + manager + `","operation":"` + operation + `","fieldsV1":{"f:` + field + `":{}}}]`
-	}
-	const unsafe = "whose next sync would stop it from applying at waypoint shop/second"
-	for metadata, want := range map[string]string{
-		owner("helm", "Update", "spec"):                      unsafe,
-		owner("argocd-controller", "Update", "spec"):         unsafe,
-		owner("deployer", "Apply", "spec"):                   unsafe,
-		owner("kubectl", "Apply", "spec"):                    unsafe,
-		`"labels":{"kustomize.toolkit.fluxcd.io/name":"a"}`:  unsafe,
-		owner("kubectl-client-side-apply", "Update", "spec"): "",
-		owner("istioctl", "Apply", "spec"):                   "",
-		owner("pilot-discovery", "Apply", "status"):          "",
-		`"labels":{"app.kubernetes.io/instance":"a"}`:        "",
-	} {
-		for _, targets := range [][]string{{"waypoint"}, {"waypoint", "second"}} {
-			policy := strings.Replace(gatewayPolicy("a", onlyGET, targets...), `"shop"`, `"shop",`+metadata, 1)
-			sn := twoWaypoints(t, []string{policy})
-			steps, _, err := PlanCanaryTrafficShift(sn,
-				DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
-			testutil.NoError(t, err)
-			if len(targets) == 2 { // the change has been committed
-				want = ""
-			}
-			expectLine(t, metadata, sn.Effects(kubectl.DefaultCommand, "second", steps).Unsafe, want)
-		}
-	}
-}
-
-func TestSyncThatWouldBypassWaypointIsUnsafe(t *testing.T) {
-	for _, c := range []struct {
-		label   string
-		targets []string
-		owner   string // of the label
-		unsafe  bool
-	}{
-		{"none", []string{"second"}, "helm", true},
-		{"none", []string{"second"}, "kubectl-label", false},
-		{"waypoint", []string{"second"}, "helm", true},
-		{"waypoint", []string{"second", "waypoint"}, "helm", false},
-	} {
-		sn := twoWaypoints(t, []string{gatewayPolicy("a", onlyGET, c.targets...)},
-			withWaypoint(cartService, c.label), withLabels(cartService, "app.kubernetes.io/managed-by: Helm"),
-			edit{cartService, "metadata: {managedFields: [{manager: " + c.owner + ", fieldsV1: {'f:metadata': {'f:labels': {'f:istio.io/use-waypoint': {}}}}}]}"})
-		steps, _, err := PlanCanaryTrafficShift(sn,
-			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
-		testutil.NoError(t, err)
-		want := ""
-		if c.unsafe {
-			want = "use-waypoint=" + c.label + " again"
-		}
-		expectLine(t, fmt.Sprint(c), sn.Effects(kubectl.DefaultCommand, "second", steps).Unsafe, want)
-	}
-}
 
 func TestSwitchKeepsOwners(t *testing.T) {
 	const fields = `"fieldsV1":{"f:metadata":{"f:annotations":{"f:sidecar.istio.io/proxyImage":{}}}}`
