@@ -197,6 +197,8 @@ func (a *accountTest) gatewayMadeByHand() {
 	if strings.Contains(out, restart) {
 		a.t.Error("a repeated apply announces a restart")
 	}
+	// This label is from the manifest that "kubectl apply" has deployed.
+	a.run("k get gateway.gateway.networking.k8s.io cart-waypoint --show-labels", 0, "state=extra")
 }
 
 // tcpCache adds a TCP Service, which the waypoint's policy on methods would close.

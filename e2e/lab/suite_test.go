@@ -96,6 +96,7 @@ func TestWaypoint(t *testing.T) {
 		steps = append(steps, mt.commandSteps()...)
 	}
 	steps = append(steps, []step{
+		{"a move stays safe when it is committed and reverted", mt.testCommits},
 		{"the API server accepts the chart's manifests", mt.testChartIsAccepted},
 		{"the production example takes effect", mt.testProductionExample},
 		{"a ConfigMap sets the default image", mt.testDefaultImage},
