@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -108,11 +109,11 @@ func roundTrip(transport *http.Transport, r request) (status int, body string, e
 var versionPattern = regexp.MustCompile(`^Hello version: (\w+)`)
 
 // outcome sends r and describes the result, such as "200 west" for a response
-// from a pod in West, "403", or "error".
-func outcome(transport *http.Transport, r request) string {
+// from a pod in West, "403", or "error", for which it also returns the error.
+func outcome(transport *http.Transport, r request) (string, error) {
 	status, body, err := roundTrip(transport, r)
 	if err != nil {
-		return "error"
+		return "error", err
 	}
 	words := []string{strconv.Itoa(status)}
 	if m := versionPattern.FindStringSubmatch(body); m != nil {
@@ -123,12 +124,18 @@ func outcome(transport *http.Transport, r request) string {
 			words = append(words, r.show+"="+value)
 		}
 	}
-	return strings.Join(words, " ")
+	return strings.Join(words, " "), nil
 }
 
 // once sends r on a new connection and returns its [outcome]. For TCP, that is
 // the pod's cluster or "error".
 func (c client) once(r request) string {
+	result, _ := c.try(r) // the result shows a failure
+	return result
+}
+
+// try is like [client.once], but also returns the client's error.
+func (c client) try(r request) (string, error) {
 	address, isTCP := strings.CutPrefix(r.url, "tcp://")
 	if !isTCP {
 		transport := c.transport(r)
@@ -137,15 +144,15 @@ func (c client) once(r request) string {
 	}
 	conn, err := c.dial(context.Background(), address)
 	if err != nil {
-		return "error"
+		return "error", err
 	}
 	defer func() { _ = conn.Close() }() // nothing was written
 	_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
 	var word string
 	if _, err := fmt.Fscanln(conn, &word); err != nil {
-		return "error"
+		return "error", err
 	}
-	return word
+	return word, nil
 }
 
 // expect sends batches of r until one batch has exactly the wanted outcomes.
@@ -153,14 +160,16 @@ func (c client) expect(t *testing.T, r request, want ...string) {
 	t.Helper()
 	testutil.Within(t, applyTimeout, func() error {
 		got := map[string]int{}
+		var clientErr error
 		for range 12 {
-			result := c.once(r)
+			result, err := c.try(r)
+			clientErr = cmp.Or(err, clientErr)
 			if got[result]++; !slices.Contains(want, result) {
 				break
 			}
 		}
 		if !slices.Equal(slices.Sorted(maps.Keys(got)), slices.Sorted(slices.Values(want))) {
-			return fmt.Errorf("%s %s: got %v, want %q", r.method, r.url, got, want)
+			return errors.Join(fmt.Errorf("%s %s: got %v, want %q", r.method, r.url, got, want), clientErr)
 		}
 		return nil
 	})
@@ -188,7 +197,7 @@ func (m *mesh) startLoad(t *testing.T) *load {
 		l.workers.Go(func() {
 			defer transport.CloseIdleConnections()
 			for ; ctx.Err() == nil; time.Sleep(pause) {
-				result := outcome(transport, r)
+				result, _ := outcome(transport, r) // the result shows a failure
 				l.mu.Lock()
 				outcomes[result]++
 				l.mu.Unlock()

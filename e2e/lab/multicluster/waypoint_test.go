@@ -194,12 +194,18 @@ spec:
 		fix = `kubectl patch authorizationpolicy through-waypoint -n shop --type json -p '[{"op": "add",
 "path": "/spec/rules/0/from/0/source/principals/-", "value": "cluster.local/ns/shop/sa/cart-waypoint"}]'`
 		apply = "waypoint apply --service-account cart -n shop --image " + lab.WaypointImage + " --yes"
+		// After a failure, cart may still use the new waypoint, which may have no pods.
+		cleanUp = `kubectl delete authorizationpolicy through-waypoint -n shop &&
+kubectl label service cart -n shop istio.io/use-waypoint- istio.io/use-waypoint-canary- &&
+kubectl annotate service cart -n shop istio.io/use-waypoint-canary-weight- gowaypoint.io/moved- &&
+kubectl delete gateway.gateway.networking.k8s.io cart-waypoint -n shop --ignore-not-found`
 	)
 	m.apply(t, policy)
 	t.Cleanup(func() {
 		for _, c := range m.Clusters() {
-			run(t, c, "kubectl delete authorizationpolicy through-waypoint -n shop")
+			run(t, c, cleanUp)
 		}
+		m.front.expect(t, m.get(80).showingHop(), "200 east X-Hop=east", "200 west X-Hop=east")
 	})
 	run(t, m.East, fix)
 	out, err := m.East.RunShellCommand(t.Context(), apply)
