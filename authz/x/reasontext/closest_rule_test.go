@@ -146,6 +146,37 @@ func TestClosestRule(t *testing.T) {
 	}
 }
 
+// A user's other roles and scopes must not draw the blame to the rules that they satisfy.
+func TestClosestRuleHasPathWhoseRoleIsMissing(t *testing.T) {
+	role := func(name string) *securityv1beta1.Condition { return condition("request.auth.claims[roles]", name) }
+	scope := func(name string) *securityv1beta1.Condition { return condition("request.auth.claims[scp]", name) }
+	plan := func(name string) *securityv1beta1.Condition { return condition("request.auth.claims[plan]", name) }
+	orders, admin := to("", "/orders/*"), to("", "/admin/*")
+	for name, c := range map[string]struct {
+		other, meant *rule
+		want         string
+	}{
+		"a role":         {newRule(nil, orders, role("user")), newRule(nil, admin, role("admin")), "JWT claim roles"},
+		"a single value": {newRule(nil, orders, plan("free")), newRule(nil, admin, plan("paid")), "JWT claim plan"},
+		"a role and a scope": {
+			newRule(nil, orders, role("user"), scope("read")), newRule(nil, admin, role("admin"), scope("write")), "JWT claim scp",
+		},
+		"a role and the method": {
+			newRule(nil, orders, role("user")), newRule(nil, to("POST", "/admin/*"), role("admin")), "JWT claim roles",
+		},
+	} {
+		claims := map[string]any{"iss": "login", "sub": "ann", "plan": "free", "roles": []any{"user"}, "scp": []any{"read"}}
+		r := toRequest(t, &query.Query{Method: "GET", Path: "/admin/users", Claims: claims})
+		for meant, rules := range [][]*rule{{c.meant, c.other}, {c.other, c.meant}} {
+			got := reasontext.Explain(compileRules(t, rules).Why(r, 1000))
+			closest, _, _ := strings.Cut(got, "also close")
+			if !strings.Contains(closest, fmt.Sprintf("closest is library/p rules[%d]", meant)) || !strings.Contains(closest, c.want) {
+				t.Errorf("%s: got %s\nwant rules[%d] as the closest, with %s", name, got, meant, c.want)
+			}
+		}
+	}
+}
+
 func explainRequest(t *testing.T, request string, rules ...*rule) string {
 	t.Helper()
 	fields := strings.Fields(request)
