@@ -49,6 +49,29 @@ func (f *pathFinder) admittedWaypoints(service istio.Object) (all []istio.Object
 	return all
 }
 
+// casesForDiff returns the cases for the suggested waypoints of o, and for those that its
+// pods admit. A wrong guess only adds a change to a diff, but could turn the result of
+// another command.
+func (f *pathFinder) casesForDiff(o istio.Object, state labelState, suggested []istio.Object) []waypointCase {
+	set := f.manifests
+	isTargeted := f.isTargeted(o)
+	// A Service keeps its waypoint when an edit deletes its last policy.
+	needsWaypoint := isTargeted || set.Counterpart.IsTargeted(o)
+	var guesses []istio.Object
+	switch {
+	case state == labelAssumed && needsWaypoint && len(set.WaypointsFor(o.Namespace, "service")) == 0:
+		return f.casesForEnforcement(o, isTargeted)
+	case state == labelAbsent && mayLackLabel(set, o):
+		// The pods of a route's backend admit the waypoint of another Service.
+		guesses = slices.DeleteFunc(f.admittedWaypoints(o), func(w istio.Object) bool {
+			return !needsWaypoint && (isUsed(set, w) || set.GatewayByName(w.Namespace, w.Name) == nil)
+		})
+	case state == labelUnknown && !isTargeted:
+		guesses = f.admittedWaypoints(o)
+	}
+	return casesFor("the "+o.Kind+" uses", f.addGuesses(suggested, guesses))
+}
+
 // addGuesses returns known with the waypoints that only a diff tries, and records whether
 // any of those is new.
 func (f *pathFinder) addGuesses(known, guesses []istio.Object) []istio.Object {
