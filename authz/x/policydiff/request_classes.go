@@ -3,6 +3,7 @@ package policydiff
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/solver"
@@ -111,6 +112,9 @@ func (pr *prover) casePairs(class *requestClass) (all []*casePair) {
 		after, hasCondition := pr.mergeCases(class.cases.After)
 		for _, a := range before {
 			for _, b := range after {
+				if haveExclusiveSetups(a, b, before) && haveExclusiveSetups(a, b, after) {
+					continue
+				}
 				isPair := solver.True
 				if a.AppliesWhenText != b.AppliesWhenText {
 					isPair = -s.And(s.Or(hasCondition[a.AppliesWhenText]...), s.Or(hadCondition[b.AppliesWhenText]...))
@@ -125,6 +129,16 @@ func (pr *prover) casePairs(class *requestClass) (all []*casePair) {
 		one.when = s.And(s.Or(whens[one]...), s.Or(class.members...))
 	}
 	return all
+}
+
+// haveExclusiveSetups reports whether the setups of a and b are alternatives among the cases
+// of one revision. If they are in both revisions, the edit does not turn one into the other.
+func haveExclusiveSetups(a, b proxypath.Case, all []proxypath.Case) bool {
+	has := func(setup string) bool {
+		return slices.ContainsFunc(all, func(one proxypath.Case) bool { return one.Setup == setup })
+	}
+	isNested := strings.HasPrefix(a.Setup, b.Setup) || strings.HasPrefix(b.Setup, a.Setup)
+	return !isNested && has(a.Setup) && has(b.Setup)
 }
 
 // mergeCases joins the cases that differ only in their routes. It also returns the

@@ -201,19 +201,19 @@ func newClient(identity string, w *istio.Workload, mode istio.Mode) client {
 	switch mode {
 	case istio.HasSidecar:
 		return client{
-			condition:    "the client has a sidecar",
+			condition:    clientModeConditions[mode],
 			hasSidecar:   true,
 			workload:     w,
 			bypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
 		}
 	case istio.NotInMesh:
 		return client{
-			condition:    "the client is not in the mesh",
+			condition:    clientModeConditions[mode],
 			outsideMesh:  true,
 			bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections have no identity and bypass waypoints", identity),
 		}
 	}
-	return client{condition: "the client is in ambient mode"}
+	return client{condition: clientModeConditions[istio.Ambient]}
 }
 
 // clientModes returns the modes that the client w may have.

@@ -283,6 +283,9 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 	type group struct {
 		path ProxySequence
 		key  string
+		pods *candidatePods
+		// mode and transport are conditions of the path.
+		mode, transport string
 	}
 	var groups []group
 	uncertain := false
@@ -304,10 +307,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 				}
 				p.ReceivesPlaintext = t.plaintext
 				p.RejectionReason = t.rejectionReason
-				w := ProxySequence{
-					AppliesWhenText: c.warning,
-					Proxies:         slices.Clone(precedingProxies),
-				}
+				w := ProxySequence{Proxies: slices.Clone(precedingProxies)}
 				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
 				if p.Target.Workload != nil && !t.bypassesSidecar {
 					w.Unknowns = f.podUnknowns(len(precedingProxies), &p, decides)
@@ -323,24 +323,12 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 				for _, u := range w.Unknowns {
 					key += u.Key()
 				}
-				if c.Mode == istio.NotInMesh && len(modes) > 1 {
-					w.AppliesWhenText = joinConditionDescriptions(c.warning, map[istio.Mode]string{
-						istio.NotInMesh:  "the pods are not in the mesh, as the manifests say",
-						istio.HasSidecar: "the Namespace is labeled for sidecars",
-						istio.Ambient:    "the Namespace is labeled for ambient mode",
-					}[mode])
-				}
-				if c.Mode == istio.ModeUnknown && len(modes) > 1 && decides {
-					w.AppliesWhenText = joinConditionDescriptions(c.warning, map[istio.Mode]string{
-						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
-					}[mode])
-				}
-				if w.AppliesWhenText == "" && len(cases) > 1 {
-					w.AppliesWhenText = "the request goes to " + describePods(c.workloadRef)
-				}
-				w.AppliesWhenText = joinConditionDescriptions(w.AppliesWhenText, t.appliesWhenText)
-				if !slices.ContainsFunc(groups, func(g group) bool { return g.key == key }) {
-					groups = append(groups, group{w, key})
+				modeCondition := describePodMode(c, modes, mode)
+				at := slices.IndexFunc(groups, func(g group) bool { return g.key == key })
+				if at < 0 {
+					groups = append(groups, group{w, key, c, modeCondition, t.appliesWhenText})
+				} else if g := &groups[at]; g.pods == c && c.Mode == istio.ModeUnknown && g.mode != modeCondition {
+					g.mode = "" // Both modes take this path.
 				}
 			}
 		}
@@ -350,11 +338,30 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 		groups = []group{{path: ProxySequence{Proxies: precedingProxies}}}
 	}
 	if len(groups) == 1 {
-		groups[0].path.AppliesWhenText = ""
+		f.addSequence(groups[0].path)
+		return
 	}
 	for _, g := range groups {
-		f.addSequence(g.path)
+		whichPods := g.pods.warning
+		if whichPods == "" && len(cases) > 1 {
+			g.path.podsCondition = "the request goes to " + describePods(g.pods.workloadRef)
+		}
+		if whichPods == "" && g.mode == "" {
+			whichPods = g.path.podsCondition
+		}
+		f.when(whichPods, g.mode, g.transport).addSequence(g.path)
 	}
+}
+
+// describePodMode returns the condition that c has the given one of its possible modes.
+func describePodMode(c *candidatePods, possible []istio.Mode, mode istio.Mode) string {
+	switch {
+	case len(possible) == 1:
+		return ""
+	case c.Mode == istio.NotInMesh:
+		return namespaceModeConditions[mode]
+	}
+	return podModeConditions[mode]
 }
 
 // proxyKey returns a string that is equal for the proxies of pods that treat every
@@ -381,13 +388,6 @@ func (f *pathFinder) podUnknowns(before int, p *Proxy, decides bool) []Unknown {
 		g.addUnknowns(before, f.manifests.UnknownsFor(manifest.AtConnection, f.backend))
 	}
 	return g.unknowns
-}
-
-func joinConditionDescriptions(a, b string) string {
-	if a == "" || b == "" {
-		return a + b
-	}
-	return a + ", and " + b
 }
 
 // possibleDataplaneModes returns the data plane modes, such as ambient or

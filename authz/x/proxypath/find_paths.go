@@ -24,13 +24,15 @@ type pathFinder struct {
 
 	// The remaining fields describe the path so far. To explore an alternative,
 	// copy the finder.
-	condition, routing string
-	rules              []*mesh.Rule
-	unknowns           []Unknown
-	backend            istio.Object // the Service or workload whose pods receive the request
-	port               uint16       // of backend
-	reachesBackend     bool         // no route has responded or left the mesh
-	subset             map[string]string
+	conditions     conditionList
+	setup          conditionList // those that the input should have settled
+	routing        string
+	rules          []*mesh.Rule
+	unknowns       []Unknown
+	backend        istio.Object // the Service or workload whose pods receive the request
+	port           uint16       // of backend
+	reachesBackend bool         // no route has responded or left the mesh
+	subset         map[string]string
 	// guessWarning is a pending note that the waypoint's name was guessed. It
 	// is added to the plan only if a later proxy checks the waypoint's
 	// identity.
@@ -164,7 +166,7 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 // configures each proxy with the mesh's extension providers, which CUSTOM
 // policies need.
 func (f *pathFinder) addSequence(w ProxySequence) {
-	g := f.when(w.AppliesWhenText)
+	g := f.when()
 	w.Proxies = slices.Clone(w.Proxies)
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
@@ -174,7 +176,9 @@ func (f *pathFinder) addSequence(w ProxySequence) {
 		}
 	}
 	g.addUnreadable(w.Proxies)
-	w.AppliesWhenText = g.condition
+	w.conditions = f.conditions
+	w.AppliesWhenText = f.conditions.String()
+	w.Setup = f.setup.String()
 	w.Rules = f.rules
 	w.Routing = cmp.Or(w.Routing, f.routing)
 	if len(f.rules) > 0 && f.reachesBackend {
@@ -214,10 +218,7 @@ func (f *pathFinder) findGatewayPaths() {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsSelectedBy(p.Namespace, p.Spec)
 		}) {
 			f.foundPaths.uncertain = true
-			f.addSequence(ProxySequence{
-				AppliesWhenText: "the Gateway is a waypoint",
-				Proxies:         []Proxy{p},
-			})
+			f.when("the Gateway is a waypoint").addSequence(ProxySequence{Proxies: []Proxy{p}})
 			f.when("the Gateway is an ingress or egress gateway").addGatewayPaths(ingress)
 			return
 		}

@@ -135,7 +135,10 @@ type ProxySequence struct {
 	// AppliesWhenText describes when a request takes this path, such as "the
 	// pods have sidecars". It is empty if the path is certain.
 	AppliesWhenText string
-	Proxies         []Proxy
+	// Setup is the part of AppliesWhenText that is about the client and the waypoint,
+	// and holds for all requests or for none.
+	Setup   string
+	Proxies []Proxy
 	// Rules lists the route rules that send a request along this path.
 	Rules []*mesh.Rule
 	// Routing says where the request goes, if a route diverts it from the
@@ -147,6 +150,11 @@ type ProxySequence struct {
 	BackendPort uint16
 	// Unknowns lists the objects on the path whose effect is not predicted.
 	Unknowns []Unknown
+
+	conditions conditionList // the parts of AppliesWhenText
+	// podsCondition says which of several pods receive the request. conditions has it
+	// only if it says nothing else about the pods.
+	podsCondition string
 }
 
 // An Unknown is an object on a [ProxySequence] whose effect is not predicted.

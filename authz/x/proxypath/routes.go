@@ -311,14 +311,16 @@ func (f *pathFinder) addProxyUnknowns(i int, p *Proxy) {
 }
 
 // when returns a copy of f whose paths apply only under condition.
-func (f *pathFinder) when(condition string) *pathFinder {
+func (f *pathFinder) when(conditions ...string) *pathFinder {
 	g := *f
-	g.condition = joinConditionDescriptions(f.condition, condition)
+	g.conditions = f.conditions.and(conditions...)
 	return &g
 }
 
 // assuming is like when, for a condition that the input should have settled.
 func (f *pathFinder) assuming(condition string) *pathFinder {
 	f.foundPaths.uncertain = f.foundPaths.uncertain || condition != ""
-	return f.when(condition)
+	g := f.when(condition)
+	g.setup = f.setup.and(condition)
+	return g
 }
