@@ -12,8 +12,8 @@ import (
 // A proxy without a RequestAuthentication ignores tokens, so no edit to a rule about them
 // would change a decision. But that resource is often in another team's repository.
 
-const tokenAssumption = "assuming that a RequestAuthentication outside the input verifies the tokens; " +
-	`add it to the input, because without it "waypoint authz check" may ignore a token and print another decision`
+const tokenAssumption = "assuming that the tokens are verified, although no RequestAuthentication in the input applies to their proxy; " +
+	`without one, the proxy ignores every token, and "waypoint authz check" may print another decision`
 
 // compareAssumingTokens is like compare, but takes a proxy that has a rule about tokens to
 // verify them. It assumes nothing if the edit itself changes the JWT rules.

@@ -65,7 +65,7 @@ func TestValuesFileNamesItsOwnChart(t *testing.T) {
 	runCommandCases(t, []commandCase{
 		{"below a chart", commit(charts, oneFile("one/env/dev.yaml", values)), diff, exitError, "helm template $r b/one"},
 		{"elsewhere", commit(charts, oneFile("env/dev.yaml", values)), diff, exitError, "helm template $r b/one"},
-		{"below another chart", commit(charts, oneFile("two/values.yaml", "color: red")), diff, exitOK, "b/two/values.yaml"},
+		{"below another chart", commit(charts, oneFile("two/values.yaml", "color: red")), diff + " -v", exitOK, "b/two/values.yaml"},
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/internal/plural"
 )
 
 // This file has the sentences that the output formats of "waypoint authz diff" share.
@@ -52,10 +53,10 @@ func (p *diffPrinter) isMaskedResult() bool {
 }
 
 // describeMaskedChanges returns a line that names the targets whose decisions the policies
-// alone would change, and the objects that the input may lack.
+// alone would change, and how to find out why they do not.
 func (p *diffPrinter) describeMaskedChanges() string {
 	return "the edited policies alone would change decisions for " + lint.EscapeControlChars(abbreviate(p.MaskedChanges)) +
-		"; add any Namespace, Gateway, Service, workload, route, RequestAuthentication or istio.io/use-waypoint label that the input lacks, or use --cluster"
+		`; if the edit should have an effect, run "waypoint authz lint", or use --cluster in case the input is incomplete`
 }
 
 // describeEdits returns a line for each removed or renamed destination whose decisions
@@ -148,8 +149,12 @@ func (p *diffPrinter) describeUncompared() []string {
 	if len(p.Settings) > 0 {
 		lines = append(lines, "these settings changed, and may have effects that were not compared: "+p.listNames(p.Settings))
 	}
-	if len(p.Files.Unrelated) > 0 {
-		lines = append(lines, "changed but not evaluated, and assumed not to affect the mesh: "+p.listNames(p.Files.Unrelated))
+	if unrelated := p.Files.Unrelated; len(unrelated) > 0 {
+		files := plural.Count(len(unrelated), "file", "files") + " (use -v to list them)"
+		if p.flags.verbose {
+			files = strings.Join(unrelated, ", ")
+		}
+		lines = append(lines, "changed but not evaluated, and assumed not to affect the mesh: "+files)
 	}
 	for i := range lines {
 		lines[i] = lint.EscapeControlChars(lines[i])

@@ -12,9 +12,9 @@ import (
 const (
 	diffOldAndNew   = "diff a.yaml b.yaml"
 	plainProof      = "no decision changes found (proved)\n"
-	assumesTokens   = "assuming that a RequestAuthentication outside the input verifies the tokens"
+	assumesTokens   = "assuming that the tokens are verified, although no RequestAuthentication in the input applies"
 	assumesWaypoint = "assuming that a Service may use a waypoint that its pods admit"
-	cartIsMasked    = "the edited policies alone would change decisions for Service/shop/cart; add any Namespace, Gateway,"
+	cartIsMasked    = "the edited policies alone would change decisions for Service/shop/cart; if the edit should have an effect,"
 	frontRule       = "{from: [{source: {principals: [" + frontPrincipal + "]}}]}"
 	getRule         = "{to: [{operation: {methods: [GET]}}]}"
 	adminsRule      = `{when: [{key: "request.auth.claims[groups]", values: [admins]}]}`

@@ -277,7 +277,8 @@ func TestDiffIgnoresValuesOfTheApplication(t *testing.T) {
 		return files
 	}
 	runCommandCases(t, []commandCase{
-		{"setting", edit("mesh: true\nport: 80\nconfig: {A: b, C: d}"), "diff a b", exitOK, "cart.yaml"},
+		{"setting", edit("mesh: true\nport: 80\nconfig: {A: b, C: d}"), "diff a b -v", exitOK, "cart.yaml"},
+		{"its file is counted", edit("mesh: true\nport: 80\nconfig: {A: c}"), "diff a b", exitOK, "the mesh: 1 file (use -v"},
 		{"injection", edit("mesh: false\nport: 80\nconfig: {A: b}"), "diff a b", exitError, "cart.yaml"},
 		{"port", edit("mesh: true\nport: 81\nconfig: {A: b}"), "diff a b", exitError, "cart.yaml"},
 	})

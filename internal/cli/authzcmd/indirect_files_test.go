@@ -55,23 +55,23 @@ func TestFilesWhoseContentIsElsewhere(t *testing.T) {
 		{"chart without policies", with("c.tgz", chart(deploymentTemplate, 1)), check, exitOK, "ALLOW"},
 		{"chart gains a policy", edit("c.tgz", chart("a", 1), chart(policyAsHelmTemplate, 1)), diff, exitError, "packaged Helm chart"},
 		{"chart is packaged again", edit("c.tgz", chart(policyAsHelmTemplate, 1), chart(policyAsHelmTemplate, 2)), diff, exitOK, "no "},
-		{"unrelated chart changes", edit("c.tgz", chart("a", 1), chart("b", 1)), diff, exitOK, "b/c.tgz"},
+		{"unrelated chart changes", edit("c.tgz", chart("a", 1), chart("b", 1)), diff + " -v", exitOK, "b/c.tgz"},
 		{"submodule", edit(".gitmodules", "path = p", "path = p"), diff, exitOK, "b/p may have changed"},
 		{"submodule is not known to be identical", edit(".gitmodules", "path = p", "path = p"), diff, exitOK, "!no changes"},
 		{"pointer may hold a policy", with("deny.yaml", lfsPointer(1)), check, exitError, "DEPENDS"},
 		{"pointer is excluded", with("deny.yaml", lfsPointer(1)), check + " --exclude deny.yaml", exitOK, "ALLOW"},
 		{"pointer changes", edit("deny.yaml", lfsPointer(1), lfsPointer(2)), diff, exitError, "Git LFS pointer"},
 		{"pointer is unchanged", edit("deny.yaml", lfsPointer(1), lfsPointer(1)), diff, exitOK, "no changes"},
-		{"pointer to a chart", edit("c.tgz", lfsPointer(1), lfsPointer(2)), diff, exitOK, "b/c.tgz"},
-		{"pointer to data", edit("model.bin", lfsPointer(1), lfsPointer(2)), diff, exitOK, "b/model.bin"},
+		{"pointer to a chart", edit("c.tgz", lfsPointer(1), lfsPointer(2)), diff + " -v", exitOK, "b/c.tgz"},
+		{"pointer to data", edit("model.bin", lfsPointer(1), lfsPointer(2)), diff + " -v", exitOK, "b/model.bin"},
 		{"pointer to JSON data", with("train.json", lfsPointer(1)), check, exitOK, "ALLOW"},
 		{"link as text", with("deny.yaml", "../shared/deny.yaml"), check, exitError, "DEPENDS"},
 		{"link as text changes", edit("deny.yaml", "../1.yaml", "../2.yaml"), diff, exitError,
 			"git -C b -c core.symlinks=true checkout ./deny.yaml"},
 		{"link to a base as text", listed, check, exitError, "DEPENDS"},
-		{"link to a directory as text", edit("current", "../a", "../b"), diff, exitOK, "b/current"},
+		{"link to a directory as text", edit("current", "../a", "../b"), diff + " -v", exitOK, "b/current"},
 		{"list without a line end", with("files.yaml", "- a.yaml"), check, exitOK, "ALLOW"},
-		{"file without a line end", edit("VERSION", "1.0", "1.1"), diff, exitOK, "b/VERSION"},
+		{"file without a line end", edit("VERSION", "1.0", "1.1"), diff + " -v", exitOK, "b/VERSION"},
 		{"pointer is no longer listed", commit(
 			mergeFiles(with("deny.yaml", lfsPointer(1)), oneFile("kustomization.yaml", "resources: [m.yaml, deny.yaml]")),
 			oneFile("kustomization.yaml", "resources: [m.yaml]")), diff, exitError, "a/deny.yaml changed"},
@@ -97,7 +97,7 @@ func TestDiffWithHiddenLinks(t *testing.T) {
 				testutil.WriteFile(t, side+"m.yaml", sidecarMesh())
 				testutil.NoError(t, os.Symlink(target, side+tt.name))
 			}
-			out, code := runForStdout(t, "diff", "a", "b")
+			out, code := runForStdout(t, "diff", "a", "b", "-v")
 			if code != tt.wantCode {
 				t.Errorf("exit code = %d, want %d", code, tt.wantCode)
 			}

@@ -296,7 +296,7 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 					"authz", "check", "-o", "json", "-f", file, "--for", cc.generatedRequest.TargetResource,
 				}, c.Flags...))
 				// Both commands must explain why they differ about a token.
-				isExplained := strings.Contains(out, "assuming that a RequestAuthentication outside the input") &&
+				isExplained := strings.Contains(out, "assuming that the tokens are verified") &&
 					strings.Contains(strings.Join(r.Notes, "\n"), "the token is ignored")
 				// diff must say if it has more cases than check, which only add to DEPENDS.
 				isExplained = isExplained || (want == "DEPENDS" && strings.Contains(out, assumesWaypoint))

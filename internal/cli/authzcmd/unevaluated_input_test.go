@@ -27,18 +27,18 @@ func TestDiffFailsOnlyWithEvidenceOfTheMesh(t *testing.T) {
 	const diff, closed = "diff a b", "ALLOWED -> DENIED"
 	const workflow = "jobs:\n  e2e:\n    steps:\n    - run: kubectl label ns shop istio-injection="
 	runCommandCases(t, []commandCase{
-		{"version of a remote chart", edit("r.yaml", helmRelease("1.0.0", ""), helmRelease("2.0.0", "")), diff, exitOK,
+		{"version of a remote chart", edit("r.yaml", helmRelease("1.0.0", ""), helmRelease("2.0.0", "")), diff + " -v", exitOK,
 			"assumed not to affect the mesh: b/r.yaml"},
 		{"values with an Istio label", edit("r.yaml", helmRelease("1.0.0", ""),
 			helmRelease("1.0.0", "labels: {istio.io/use-waypoint: none}")), diff, exitError, "r.yaml changed"},
 		{"other values of such a release", edit("r.yaml", helmRelease("1.0.0", "labels: {"+ambientLabel+"}"),
-			helmRelease("1.0.0", "labels: {"+ambientLabel+"}, env: {A: b}")), diff, exitOK, "b/r.yaml"},
+			helmRelease("1.0.0", "labels: {"+ambientLabel+"}, env: {A: b}")), diff + " -v", exitOK, "b/r.yaml"},
 		{"values with a policy", edit("r.yaml", helmRelease("1.0.0", "authorizationPolicy: {enabled: true}"),
 			helmRelease("1.0.0", "authorizationPolicy: {enabled: false}")), diff, exitError, "r.yaml changed"},
-		{"workflow", edit(".github/workflows/ci.yaml", workflow+"enabled\n", workflow+"disabled\n"), diff, exitOK, "ci.yaml"},
+		{"workflow", edit(".github/workflows/ci.yaml", workflow+"enabled\n", workflow+"disabled\n"), diff + " -v", exitOK, "ci.yaml"},
 		{"Namespace labels of an Application", edit("app.yaml", application("a: b"), application(ambientLabel)), diff,
 			exitError, "app.yaml changed"},
-		{"other labels of an Application", edit("app.yaml", application("a: b"), application("a: c")), diff, exitOK, "app.yaml"},
+		{"other labels of an Application", edit("app.yaml", application("a: b"), application("a: c")), diff + " -v", exitOK, "app.yaml"},
 		{"repair of a field", repair(misspelled, nil), diff, exitDenied, closed},
 		{"repair of the syntax", repair(deny+"[", nil), diff, exitDenied, closed},
 		{"repair in a kustomization", repair(misspelled, oneFile("kustomization.yaml", "resources: [m.yaml, p.yaml]")), diff,
@@ -137,9 +137,9 @@ func TestContainerSettingsOfChartWithPolicies(t *testing.T) {
 		return argoApplication("path: c, helm: {parameters: [{name: " + name + ", value: " + value + "}]}")
 	}
 	runCommandCases(t, []commandCase{
-		{"values", edit(values, "a: b", "{resources: {limits: {cpu: 2}}, app: {env: {A: b}}, a: b}"), diff, exitOK, values},
-		{"template", edit(template, deploymentTemplate, deploymentTemplate+env), diff, exitOK, template},
-		{"parameter", edit("app.yaml", parameter("image.tag", "a"), parameter("image.tag", "b")), diff, exitOK, "app.yaml"},
+		{"values", edit(values, "a: b", "{resources: {limits: {cpu: 2}}, app: {env: {A: b}}, a: b}"), diff + " -v", exitOK, values},
+		{"template", edit(template, deploymentTemplate, deploymentTemplate+env), diff + " -v", exitOK, template},
+		{"parameter", edit("app.yaml", parameter("image.tag", "a"), parameter("image.tag", "b")), diff + " -v", exitOK, "app.yaml"},
 		{"other parameter", edit("app.yaml", parameter("env", "a"), parameter("env", "b")), diff, exitError, "app.yaml"},
 		{"name of an environment", edit(values, "env: dev", "env: prod"), diff, exitError, values},
 		{"list of resources", edit(values, "resources: [/a]", "resources: [/b]"), diff, exitError, values},
