@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -46,8 +47,7 @@ const maxLabelGuesses = 10
 func (e *Evaluator) deniesWithAnyLabels(pods Proxy, identity string) bool {
 	known := pods.Target.Workload
 	guesses := 0
-	for _, p := range e.Manifests.PoliciesWithWorkloadSelector(known.Namespace) {
-		selector := p.Spec.GetSelector().GetMatchLabels()
+	for _, selector := range e.selectorsWithOtherLabels(known) {
 		if labelsConflict(known.Labels, selector) {
 			continue
 		}
@@ -59,6 +59,27 @@ func (e *Evaluator) deniesWithAnyLabels(pods Proxy, identity string) bool {
 		}
 	}
 	return true
+}
+
+// selectorsWithOtherLabels returns the selectors for the namespace of w that test a label
+// which w lacks. The result is cached, because most Services use the same label names.
+func (e *Evaluator) selectorsWithOtherLabels(w *istio.Workload) []map[string]string {
+	key := fmt.Sprint(w.Namespace, slices.Sorted(maps.Keys(w.Labels)))
+	all, ok := e.selectorsCache[key]
+	if ok {
+		return all
+	}
+	isUnknown := func(name string) bool { return w.Labels[name] == "" }
+	for _, p := range e.Manifests.PoliciesWithWorkloadSelector(w.Namespace) {
+		if selector := p.Spec.GetSelector().GetMatchLabels(); slices.ContainsFunc(slices.Collect(maps.Keys(selector)), isUnknown) {
+			all = append(all, selector)
+		}
+	}
+	if e.selectorsCache == nil {
+		e.selectorsCache = map[string][]map[string]string{}
+	}
+	e.selectorsCache[key] = all
+	return all
 }
 
 // deniesAll reports whether pods deny every client whose identity matches the given regular
