@@ -53,8 +53,8 @@ func (l *linter) findConfirmedPrincipals() map[string]bool {
 
 // deniesHop reports whether the pods of hop deny it in every trust domain that they may have.
 func (l *linter) deniesHop(hop proxypath.Hop) (rule authz.Source, ok bool) {
-	isDomainOpen := hop.Pods != nil && l.manifests.AssumesTrustDomain() && !l.confirmedPrincipals[hop.Pods.WaypointIdentity]
-	return l.evaluator.DeniesHop(hop, isDomainOpen)
+	isConfirmed := hop.Pods != nil && l.confirmedPrincipals[hop.Pods.WaypointIdentity]
+	return l.evaluator.DeniesHop(hop, l.manifests.AssumesTrustDomain() && !isConfirmed)
 }
 
 // checkLockouts finds the pods that deny the waypoint, among the hops to one destination.

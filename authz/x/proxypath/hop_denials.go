@@ -52,8 +52,9 @@ func (e *Evaluator) deniesWithAnyLabels(pods Proxy, identity string) bool {
 			continue
 		}
 		guesses++
-		pods.Target.Workload = &istio.Workload{Namespace: known.Namespace, Labels: maps.Clone(selector), Mode: known.Mode}
-		maps.Copy(pods.Target.Workload.Labels, known.Labels)
+		labels := maps.Clone(selector)
+		maps.Copy(labels, known.Labels)
+		pods.Target.Workload = &istio.Workload{Namespace: known.Namespace, Labels: labels, Mode: known.Mode}
 		if _, denies := e.deniesAll(pods, identity); !denies || guesses > maxLabelGuesses {
 			return false
 		}
@@ -71,7 +72,8 @@ func (e *Evaluator) selectorsWithOtherLabels(w *istio.Workload) []map[string]str
 	}
 	isUnknown := func(name string) bool { return w.Labels[name] == "" }
 	for _, p := range e.Manifests.PoliciesWithWorkloadSelector(w.Namespace) {
-		if selector := p.Spec.GetSelector().GetMatchLabels(); slices.ContainsFunc(slices.Collect(maps.Keys(selector)), isUnknown) {
+		selector := p.Spec.GetSelector().GetMatchLabels()
+		if slices.ContainsFunc(slices.Collect(maps.Keys(selector)), isUnknown) {
 			all = append(all, selector)
 		}
 	}

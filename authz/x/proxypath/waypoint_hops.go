@@ -53,7 +53,8 @@ func FindHops(set *manifest.Set) (all [][]Hop) {
 // meant for namespace.
 func findUnusedWaypoints(set *manifest.Set, namespace string) []istio.Object {
 	_, all := FindEnrollmentHint(set, istio.Object{Namespace: namespace})
-	hasOtherUsers := slices.ContainsFunc(set.Mesh.Services, func(s istio.Service) bool { return s.Namespace != namespace })
+	isElsewhere := func(s istio.Service) bool { return s.Namespace != namespace }
+	hasOtherUsers := slices.ContainsFunc(set.Mesh.Services, isElsewhere)
 	return slices.DeleteFunc(all, func(w istio.Object) bool { return hasOtherUsers && w.Namespace != namespace })
 }
 
