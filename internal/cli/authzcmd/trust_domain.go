@@ -60,6 +60,7 @@ func requireTrustDomain(set *manifest.Set) error {
 
 // unstatedTrustDomainError asks for the trust domain. source says where principal was found.
 func unstatedTrustDomainError(source, principal string) error {
-	return fmt.Errorf("%s %s, but the input does not state the mesh's trust domain, and policies for the wrong one deny every request; pass it in --trust-domain, even if it is %s",
+	return fmt.Errorf("%s %s, but the input does not state the mesh's trust domain, and policies for the wrong one deny every request; "+
+		"pass it in --trust-domain, even if it is %s",
 		source, quoteIfUnprintable(principal), manifest.DefaultTrustDomain)
 }
