@@ -1,7 +1,6 @@
 package h2
 
 import (
-	"cmp"
 	"math"
 	"sync/atomic"
 )
@@ -121,7 +120,10 @@ type sharedWindow struct {
 // less than a quarter of that.
 func (w *sharedWindow) fit(bytes int64) int64 {
 	streams := w.backlogged.Load()
-	old := cmp.Or(w.size.Load(), normalInitialWindow)
+	old := w.size.Load()
+	if old == 0 {
+		old = normalInitialWindow
+	}
 	size := old
 	for size > minInitialWindow && streams*size > bytes {
 		size /= 2

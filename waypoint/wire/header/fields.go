@@ -29,17 +29,17 @@ type Fields struct {
 	list []Field
 	// presentIDs contains the IDs that occur in list. The proxy looks up about
 	// forty names in a request that typically has five of them, so most lookups
-	// need not scan the list. It also holds the flag appendedSinceJoin.
+	// need not scan the list. It also holds the flag repeatedSinceJoin.
 	presentIDs IDSet
 }
 
 // An IDSet is a set of well-known header names.
 type IDSet uint64
 
-// appendedSinceJoin is set in Fields.presentIDs if a line was appended after the
-// last call of [Fields.JoinRepeated]. It uses a bit that no ID has, because a
-// separate field would enlarge every message.
-const appendedSinceJoin IDSet = 1 << 63
+// repeatedSinceJoin is set in Fields.presentIDs if a line has repeated an ID, which
+// may be [Other], since the last call of [Fields.JoinRepeated]. It uses a bit that
+// no ID has, because a separate field would enlarge every message.
+const repeatedSinceJoin IDSet = 1 << 63
 
 const _ = uint(63 - idCount) // fails to compile if IDs outnumber the other bits
 
@@ -55,6 +55,14 @@ func NewIDSet(ids ...ID) (s IDSet) {
 func (s IDSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 }
 func (s *IDSet) add(id ID)     { *s |= 1 << (id & 63) }
 func (s *IDSet) remove(id ID)  { *s &^= 1 << (id & 63) }
+
+// addLine records that a line with the given ID has been appended.
+func (s *IDSet) addLine(id ID) {
+	if s.Has(id) {
+		*s |= repeatedSinceJoin
+	}
+	s.add(id)
+}
 
 // Reset clears f and keeps its memory for the next message. The old names and
 // values can then be garbage collected.
@@ -87,15 +95,13 @@ func (f *Fields) Lines(yield func(name, value string) bool) {
 // Append adds a header at the end of f. name must be lower-case.
 func (f *Fields) Append(name, value string) {
 	id := Lookup(name)
-	f.presentIDs.add(id)
-	f.presentIDs |= appendedSinceJoin
+	f.presentIDs.addLine(id)
 	f.list = append(f.list, Field{Name: name, Value: value, WellKnownID: id})
 }
 
 // AppendByID adds a well-known header at the end of f.
 func (f *Fields) AppendByID(id ID, value string) {
-	f.presentIDs.add(id)
-	f.presentIDs |= appendedSinceJoin
+	f.presentIDs.addLine(id)
 	f.list = append(f.list, Field{Name: namesByID[id], Value: value, WellKnownID: id})
 }
 
@@ -240,7 +246,7 @@ func (f *Fields) DelByName(name string) {
 // DelFunc removes the header lines for which drop returns true.
 func (f *Fields) DelFunc(drop func(*Field) bool) {
 	f.deleteFrom(0, drop)
-	f.presentIDs &= appendedSinceJoin
+	f.presentIDs &= repeatedSinceJoin
 	for i := range f.list {
 		f.presentIDs.add(f.list[i].WellKnownID)
 	}

@@ -50,16 +50,16 @@ func (s Section) keepsOnOneLine(name string) bool {
 // JoinRepeated merges the lines of each header that Envoy keeps on one line in
 // the section s. The first line gets all non-empty values, separated by commas.
 // Applications behind Envoy often read only that line. JoinRepeated allocates
-// only if it merges lines. It returns at once if no line was appended since the
-// last call, so all calls for one message must pass the same s.
+// only if it merges lines. It returns at once if no line can have been repeated
+// since the last call, so all calls for one message must pass the same s.
 func (f *Fields) JoinRepeated(s Section) {
-	if f.presentIDs&appendedSinceJoin != 0 {
+	if f.presentIDs&repeatedSinceJoin != 0 {
 		f.joinRepeated(s)
 	}
 }
 
 func (f *Fields) joinRepeated(s Section) {
-	f.presentIDs &^= appendedSinceJoin
+	f.presentIDs &^= repeatedSinceJoin
 	// A line can repeat an earlier one only if it has the same ID, or has no ID
 	// and a name of the same length. That rules out most lines without reading
 	// their names.
