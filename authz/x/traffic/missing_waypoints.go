@@ -147,7 +147,7 @@ func (r *Replayer) CheckWaypoint(e *LogEntry, decided ReplayResult) error {
 	return nil
 }
 
-// skipsWaypoint reports whether path does not start at a waypoint.
-func skipsWaypoint(path proxypath.ProxySequence) bool {
+// SkipsWaypoint reports whether path does not start at a waypoint.
+func SkipsWaypoint(path proxypath.ProxySequence) bool {
 	return len(path.Proxies) == 0 || path.Proxies[0].Enforcer != istio.ByWaypoint
 }

@@ -31,6 +31,12 @@ func TestCheckWithCluster(t *testing.T) {
 	measured := append(slices.Clone(standard), "policies", "measured")
 	byClient, byPods := dryRun(onCart+fromFront), dryRun(onPods+fromProxy)
 	admitsBoth := strings.Replace(byPods, "sa/waypoint", "sa/waypoint, cluster.local/ns/shop/sa/second", 1)
+	withMetrics := strings.Replace(service("cart", moved), httpPort, httpPort+", {name: http-metrics, port: 9090}", 1)
+	admitsScrapes := dryRun(onPods + strings.TrimSuffix(fromProxy, "]") + `, {to: [{operation: {ports: ["9090"]}}]}]`)
+	headless := strings.Replace(cart, "spec: {", "spec: {clusterIP: None, ", 1)
+	sidecar := "---\n{apiVersion: v1, kind: Pod, metadata: {name: front, namespace: web}, " +
+		"spec: {serviceAccountName: front, containers: [{name: a}, {name: istio-proxy}]}}\n"
+	direct := []string{"scrape", "ztunnel", "pod-opened source_principal=web/front"}
 	otherDryRun := strings.Replace(dryRun(onGateway+"rules: [{}]"), "try", "other", 1)
 	otherTeam := strings.ReplaceAll("---\n"+strings.Replace(shopYAML, "TRAFFIC", "service", 1)+cart+byClient, "shop", "team")
 	const inTeam = " namespace=team destination_service=cart.team.svc.cluster.local"
@@ -49,6 +55,10 @@ func TestCheckWithCluster(t *testing.T) {
 
 		{"move", service("cart", moved), byPods, standard, "cart NOT YET 1 denied"},
 		{"move that the pods admit", service("cart", moved), admitsBoth, standard, "cart READY 1"},
+		{"move of a Service with a metrics port", withMetrics, admitsScrapes, standard, "cart NOT YET 1 denied"},
+		{"first waypoint", cart, dryRun(onPods + fromFront), direct, "cart NOT YET 1 denied"},
+		{"headless Service", headless, dryRun(onPods + fromFront), direct, "cart READY 1"},
+		{"caller with a sidecar", cart + sidecar, dryRun(onPods + fromFront), direct, "cart READY 1"},
 		{"canary", service("cart", "istio.io/use-waypoint-canary: second"), byPods, standard, "cart NOT YET 1 denied"},
 		{"move of a route's Service", cart + service("front", moved) + routeToCart, byPods, standard, "front NOT YET 0 denied"},
 		{"move of an unused Service", cart + unusedAlias, byPods, standard, "alias READY"},

@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -26,7 +27,8 @@ func (c *checker) checkMoves() {
 			continue
 		}
 		e := entryFor(key)
-		if to, ok := e.Destination(set); ok && key.Service != "" {
+		to, ok := e.Destination(set)
+		if ok && key.Service != "" && !called[manifest.ObjectName(to)] && c.usesWaypoint(key, to) {
 			called[manifest.ObjectName(to)] = true
 		}
 		if w := e.Workload(set); w != nil && key.MetricReporter == traffic.ReporterDestination {
@@ -62,13 +64,33 @@ func (c *checker) checkMoves() {
 	}
 }
 
-// podProxiesOf returns the proxies of the pods of a Service, as a client that connects to
-// them sees them.
+// usesWaypoint reports whether a call to service has passed a waypoint, or would pass one
+// today. The calls of gateways and sidecars do not, nor do those to a headless Service.
+func (c *checker) usesWaypoint(call traffic.ClientDestinationPair, service istio.Object) bool {
+	if call.MetricReporter == traffic.ReporterWaypoint || c.isWaypoint(entryFor(call)) {
+		return true
+	}
+	plan, err := proxypath.FindPossiblePaths(c.Manifests, proxypath.Options{
+		TargetOptions:  manifest.TargetOptions{TargetName: manifest.ObjectName(service)},
+		ClientIdentity: call.ClientIdentity,
+		AssumeEnforced: true,
+		SkipNameCheck:  true,
+	})
+	return err == nil && call.ClientIdentity != "" && !slices.ContainsFunc(plan.Paths, traffic.SkipsWaypoint)
+}
+
+// podProxiesOf returns the proxies of the pods of a Service, once for each target port.
 func (c *checker) podProxiesOf(service istio.Object) (all []*proxypath.Proxy) {
 	for _, p := range c.proxiesTo(service, "", false) {
-		if p != nil && p.Enforcer != istio.ByWaypoint {
-			all = append(all, withoutPrecedingProxies(p))
+		if p == nil || p.Enforcer == istio.ByWaypoint {
+			continue
 		}
+		workload := cmp.Or(p.Target.Workload, &istio.Workload{}) // a Gateway has none
+		var ports []uint16
+		for _, port := range c.Manifests.Ports(service) {
+			ports = append(ports, c.Manifests.PodPort(service, port.Number, workload))
+		}
+		all = append(all, c.atPorts(withoutPrecedingProxies(p), ports)...)
 	}
 	return all
 }
