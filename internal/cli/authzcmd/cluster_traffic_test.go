@@ -83,6 +83,25 @@ func TestSuggestReadsCluster(t *testing.T) {
 	})
 }
 
+// TestRolloutWithCanary covers an Argo Rollout, whose Services each select one revision.
+func TestRolloutWithCanary(t *testing.T) {
+	revision := func(service, hash string) string {
+		label := "rollouts-pod-template-hash: " + hash
+		return objectYAML("v1", "Service", service, "", "selector: {app: cart, "+label+"}, ports: [{name: http, port: 80}]") +
+			"---\n" + ownedPod(service, "kind: ReplicaSet, name: cart-"+hash, "app: cart, tier: back, "+label, "10.0.0.1")
+	}
+	mesh := []string{
+		shopNamespaceYAML(useWaypointLabels), gatewayYAML("waypoint", "istio-waypoint", ""),
+		revision("cart", "7c"), revision("cart-canary", "8d"),
+	}
+	closed := append(slices.Clone(mesh), policyYAML("back", "selector: {matchLabels: {tier: back}}"))
+	files := oneFile("log", waypointCallLine)
+	runCommandCases(t, []commandCase{
+		{"selector", files, "suggest log" + fakeKubectl(t, mesh...), exitOK, "matchLabels:\n      app: cart\n  rules:"},
+		{"pods of the canary", files, "check --for shop/cart-canary --source web/front" + fakeKubectl(t, closed...), exitDenied, "DENY"},
+	})
+}
+
 func TestReplayReadsCluster(t *testing.T) {
 	denies := policyYAML("infra/d", waypointTargetRef+denyAllSpec)
 	files := map[string]string{
