@@ -196,8 +196,8 @@ spec:
 		apply = "waypoint apply --service-account cart -n shop --image " + lab.WaypointImage + " --yes"
 		// After a failure, cart may still use the new waypoint, which may have no pods.
 		cleanUp = `kubectl delete authorizationpolicy through-waypoint -n shop &&
-kubectl label service cart -n shop istio.io/use-waypoint- istio.io/use-waypoint-canary- &&
-kubectl annotate service cart -n shop istio.io/use-waypoint-canary-weight- gowaypoint.io/moved- &&
+kubectl label service cart -n shop --overwrite istio.io/use-waypoint=waypoint istio.io/use-waypoint-canary- &&
+kubectl annotate service cart -n shop istio.io/use-waypoint-canary-weight- gowaypoint.io/waypoint-before- &&
 kubectl delete gateway.gateway.networking.k8s.io cart-waypoint -n shop --ignore-not-found`
 	)
 	m.apply(t, policy)
