@@ -93,6 +93,19 @@ func TestPortWarningNamesRuleAndPort(t *testing.T) {
 	}
 }
 
+func TestServerThatSetsPortRequiresToken(t *testing.T) {
+	s, log := startServer(t, nil, httpauthz.Options{Port: 80}, loadPolicies(t, requireToken))
+	response, err := s.Client().Get(s.URL)
+	testutil.NoError(t, err)
+	testutil.NoError(t, response.Body.Close())
+	if response.StatusCode != http.StatusForbidden {
+		t.Errorf("status = %d, want 403", response.StatusCode)
+	}
+	if strings.Contains(log.String(), portAdvice) {
+		t.Errorf("log = %q, want no warning", log.String())
+	}
+}
+
 func TestPortWarningCoversDryRun(t *testing.T) {
 	chain, err := policyfile.Parse(`
 apiVersion: security.istio.io/v1
