@@ -73,7 +73,8 @@ func TestOfflineAuthzAgreesOnRepeatedHeaders(t *testing.T) {
 			for _, first := range values {
 				for _, second := range values {
 					status := predictStatus(service,
-						query.Header{Name: strings.ToUpper(name), Value: first}, query.Header{Name: name, Value: second})
+						query.Header{Name: strings.ToUpper(name), Value: first},
+						query.Header{Name: name, Value: second})
 					m.RunFixtureLine(t,
 						fmt.Sprintf("GET %s:80/ %s:%q %s:%q => %d", service, name, first, name, second, status))
 				}
