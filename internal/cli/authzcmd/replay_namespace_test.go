@@ -26,6 +26,7 @@ func TestReplayAsksForNamespace(t *testing.T) {
 		{"only policies", bare(deniesCart), toShop, "", exitError, asks},
 		{"selector", service + bare(deniesPods), toShop, "", exitError, asks},
 		{"beside a policy that has a namespace", admitsFront + bare(deniesCart), toShop, "", exitError, asks},
+		{"selector beside such a policy", service + admitsFront + bare(deniesPods), toShop, "", exitError, asks},
 		{"old version", admitsFront, toShop, before, exitError, asks},
 
 		{"with -n", bare(service + deniesCart), toShop, "-n shop", exitDenied, "1 denied"},
