@@ -151,7 +151,7 @@ func (p *diffPrinter) describeUncompared() []string {
 	}
 	if unrelated := p.Files.Unrelated; len(unrelated) > 0 {
 		files := plural.Count(len(unrelated), "file", "files") + " (use -v to list them)"
-		if p.flags.verbose {
+		if p.flags.verbose || p.flags.outputFormat == "json" {
 			files = strings.Join(unrelated, ", ")
 		}
 		lines = append(lines, "changed but not evaluated, and assumed not to affect the mesh: "+files)
