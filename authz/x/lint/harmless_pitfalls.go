@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
@@ -39,7 +40,8 @@ func (l *linter) admitsOnlyGateways(p *lintedPolicy, r *dnf.ExpandedRule) bool {
 				v = l.manifests.Principal(serviceAccountNamespace(v, p.Namespace), path.Base(v))
 			}
 			w, isWaypoint := proxypath.WaypointWithIdentity(l.manifests, v)
-			return isWaypoint || l.manifests.GatewayByName(w.Namespace, w.Name) != nil
+			hasAccount := func(g *istio.Gateway) bool { return manifest.GatewayAccount(g) == path.Base(v) }
+			return isWaypoint || slices.ContainsFunc(l.manifests.Gateways(w.Namespace), hasAccount)
 		})
 	})
 }

@@ -4,20 +4,28 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
 // checkWaypointHops gives each policy for pods its hops and its lockout, if any.
 func (l *linter) checkWaypointHops() {
-	l.confirmedPrincipals = l.findConfirmedPrincipals()
-	for _, hops := range proxypath.FindHops(l.manifests) {
+	l.confirmedPrincipals = l.manifests.ConfirmedPrincipals()
+	all := proxypath.FindHops(l.manifests)
+	denials := map[proxypath.Hop]authz.Source{}
+	admitting := map[string]bool{} // the pods that admit a waypoint on any port
+	for _, hop := range slices.Concat(all...) {
+		if rule, ok := l.deniesHop(hop); ok {
+			denials[hop] = rule
+		} else if hop.Pods != nil {
+			admitting[podsKey(hop)] = true
+		}
+	}
+	for _, hops := range all {
 		l.hopsByDestination[hops[0].Waypoint.Target.Object] = hops
 		for _, hop := range hops {
 			waypoint := hop.Waypoint.GatewayOrWorkload
@@ -25,30 +33,14 @@ func (l *linter) checkWaypointHops() {
 				p.hopsByWaypoint[waypoint] = append(p.hopsByWaypoint[waypoint], hop)
 			}
 		}
-		l.checkLockouts(hops)
+		l.checkLockouts(hops, denials, admitting)
 	}
 }
 
-// findConfirmedPrincipals returns the principals of the policies for pods that use only the
-// assumed trust domain. ztunnel has no aliases, so they confirm that domain.
-func (l *linter) findConfirmedPrincipals() map[string]bool {
-	confirmed := map[string]bool{}
-	if l.manifests.ForeignPrincipal() != "" {
-		return confirmed
-	}
-	for _, p := range l.policies {
-		var named []string
-		for _, c := range l.constraints(p) {
-			if len(p.targetRefs) == 0 && canonicalFieldName(&c) == "principals" {
-				named = slices.Concat(named, c.Values, c.NotValues)
-			}
-		}
-		isLocal := allMatch(named, func(v string) bool { return strings.HasPrefix(v, manifest.DefaultTrustDomain+"/") })
-		for _, v := range named {
-			confirmed[v] = confirmed[v] || isLocal
-		}
-	}
-	return confirmed
+// podsKey identifies the pods and the waypoint of hop, even if the input lacks the workload.
+func podsKey(hop proxypath.Hop) string {
+	pods := hop.Pods.Target.Workload
+	return fmt.Sprint(hop.Pods.WaypointIdentity, " ", pods.Namespace, pods.Labels)
 }
 
 // deniesHop reports whether the pods of hop deny it in every trust domain that they may have.
@@ -58,31 +50,26 @@ func (l *linter) deniesHop(hop proxypath.Hop) (rule authz.Source, ok bool) {
 }
 
 // checkLockouts finds the pods that deny the waypoint, among the hops to one destination.
-func (l *linter) checkLockouts(hops []proxypath.Hop) {
-	denials := map[proxypath.Hop]authz.Source{}
-	hasOpenPort := map[istio.Object]bool{}
+func (l *linter) checkLockouts(hops []proxypath.Hop, denials map[proxypath.Hop]authz.Source, admitting map[string]bool) {
+	isClosed := allMatch(hops, func(hop proxypath.Hop) bool {
+		_, isDenied := denials[hop]
+		return isDenied
+	})
 	for _, hop := range hops {
-		if rule, ok := l.deniesHop(hop); ok {
-			denials[hop] = rule
-		} else if hop.Pods != nil {
-			hasOpenPort[hop.Pods.GatewayOrWorkload] = true
-		}
-	}
-	for _, hop := range hops {
-		rule, isDenied := denials[hop]
 		// Pods may keep one of several ports closed on purpose.
-		if isDenied && (!hasOpenPort[hop.Pods.GatewayOrWorkload] || l.isPortMeantToBeOpen(hop)) {
+		rule, isDenied := denials[hop]
+		if isDenied && (!admitting[podsKey(hop)] || l.isPortMeantToBeOpen(hop, rule, isClosed)) {
 			l.recordLockout(hop, rule)
 		}
 	}
 }
 
-// isPortMeantToBeOpen reports whether the pods would admit hop on the port of the Service,
-// or an ALLOW policy for the Service lists that port.
-func (l *linter) isPortMeantToBeOpen(hop proxypath.Hop) bool {
+// isPortMeantToBeOpen reports whether an ALLOW rule of the pods has the port of the Service
+// instead, or an ALLOW policy for the Service needs that port. Any does if isClosed is true.
+func (l *linter) isPortMeantToBeOpen(hop proxypath.Hop, denyRule authz.Source, isClosed bool) bool {
 	onServicePort := *hop.Pods
 	onServicePort.Port = hop.Waypoint.Port
-	if _, ok := l.deniesHop(proxypath.Hop{Waypoint: hop.Waypoint, Pods: &onServicePort}); !ok {
+	if _, ok := l.deniesHop(proxypath.Hop{Waypoint: hop.Waypoint, Pods: &onServicePort}); !ok && denyRule.IsZero() {
 		return true
 	}
 	listsPort := func(c dnf.Constraint) bool {
@@ -91,7 +78,7 @@ func (l *linter) isPortMeantToBeOpen(hop proxypath.Hop) bool {
 	service := hop.Waypoint.Target.Target
 	service.Gateway = istio.Object{}
 	return slices.ContainsFunc(l.policiesAt(service), func(p *lintedPolicy) bool {
-		return p.isAllow() && slices.ContainsFunc(l.constraints(p), listsPort)
+		return p.isAllow() && len(p.expandedRules) > 0 && (isClosed || slices.ContainsFunc(l.constraints(p), listsPort))
 	})
 }
 
@@ -125,11 +112,24 @@ func (l *linter) recordLockout(hop proxypath.Hop, rule authz.Source) {
 	}
 	for _, p := range l.policiesAtPods(hop) {
 		isCause := (rule.IsZero() && p.isAllow() && !p.dryRun) || (p.Namespace == rule.Namespace && p.Name == rule.Name)
-		// Whoever has accepted the selector may admit the waypoint in other files.
-		if isCause && p.lockout == nil && l.isEnabledFor(p, findingid.SelectorBehindWaypoint) {
+		if isCause && p.lockout == nil {
 			p.lockout = &t
 		}
 	}
+}
+
+// withLockout returns traps with the evaluator's verdict on p. Package istio also predicts
+// lockouts, but ignores ports and routes.
+func (l *linter) withLockout(p *lintedPolicy, traps []istio.Pitfall) []istio.Pitfall {
+	isLockout := func(t istio.Pitfall) bool { return t.ID == findingid.WaypointDenied }
+	if p.lockout == nil && p.isAllow() {
+		return slices.DeleteFunc(slices.Clone(traps), isLockout)
+	}
+	// Whoever has accepted the selector may admit the waypoint in other files.
+	if p.lockout != nil && !slices.ContainsFunc(traps, isLockout) && l.isEnabledFor(p, findingid.SelectorBehindWaypoint) {
+		return append(traps, *p.lockout)
+	}
+	return traps
 }
 
 // policiesAtPods returns the policies for the pods of hop. If there are no such pods, it

@@ -36,20 +36,46 @@ func (s *Set) AssumesTrustDomain() bool {
 func (s *Set) ForeignPrincipal() string {
 	var named []string
 	for i := range s.Policies {
-		for _, rule := range s.Policies[i].Spec.GetRules() {
-			for _, from := range rule.GetFrom() {
-				named = append(named, from.GetSource().GetPrincipals()...)
-				named = append(named, from.GetSource().GetNotPrincipals()...)
-			}
-			for _, condition := range rule.GetWhen() {
-				if condition.GetKey() == "source.principal" {
-					named = append(named, condition.GetValues()...)
-					named = append(named, condition.GetNotValues()...)
-				}
+		named = append(named, s.Policies[i].principals()...)
+	}
+	return s.ForeignPrincipalAmong(named)
+}
+
+// principals returns the principals that the rules of p name.
+func (p *Policy) principals() (named []string) {
+	for _, rule := range p.Spec.GetRules() {
+		for _, from := range rule.GetFrom() {
+			named = append(named, from.GetSource().GetPrincipals()...)
+			named = append(named, from.GetSource().GetNotPrincipals()...)
+		}
+		for _, condition := range rule.GetWhen() {
+			if condition.GetKey() == "source.principal" {
+				named = append(named, condition.GetValues()...)
+				named = append(named, condition.GetNotValues()...)
 			}
 		}
 	}
-	return s.ForeignPrincipalAmong(named)
+	return named
+}
+
+// ConfirmedPrincipals returns the principals of the policies for pods that use only the
+// default trust domain. ztunnel has no aliases, so they confirm that domain.
+func (s *Set) ConfirmedPrincipals() map[string]bool {
+	if s.ForeignPrincipal() != "" {
+		return nil
+	}
+	confirmed := map[string]bool{}
+	isElsewhere := func(principal string) bool { return !strings.HasPrefix(principal, DefaultTrustDomain+"/") }
+	for i := range s.Policies {
+		named := s.Policies[i].principals()
+		if len(TargetRefs(&s.Policies[i].Policy)) > 0 || slices.ContainsFunc(named, isElsewhere) {
+			continue
+		}
+		for _, principal := range named {
+			confirmed[principal] = true
+		}
+	}
+	return confirmed
 }
 
 // ForeignPrincipalAmong returns one of principals that contradicts the assumed trust

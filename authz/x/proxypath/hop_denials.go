@@ -27,6 +27,11 @@ func (e *Evaluator) DeniesHop(hop Hop, anyTrustDomain bool) (rule authz.Source, 
 	if anyTrustDomain {
 		id.TrustDomain = "[^/]+"
 	}
+	// A chart's objects may be installed in any namespace.
+	called := hop.Waypoint.Target.Object
+	if id.Namespace == called.Namespace && e.Manifests.HasUnnamespaced(called.Kind, called.Name) {
+		id.Namespace = "[^/]+"
+	}
 	// A missing Gateway may set an account such as shop-waypoint.
 	if !e.Manifests.Defines(hop.Waypoint.GatewayOrWorkload) {
 		id.ServiceAccount = "[^/]*" + id.ServiceAccount + "[^/]*"

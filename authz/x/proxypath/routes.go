@@ -310,7 +310,7 @@ func (f *pathFinder) addProxyUnknowns(i int, p *Proxy) {
 	}
 }
 
-// when returns a copy of f whose paths apply only under condition.
+// when returns a copy of f whose paths apply only under conditions.
 func (f *pathFinder) when(conditions ...string) *pathFinder {
 	g := *f
 	g.conditions = f.conditions.and(conditions...)

@@ -29,7 +29,9 @@ func FindHops(set *manifest.Set) (all [][]Hop) {
 			if len(candidates) == 0 && set.IsTargeted(s.Object) {
 				candidates = set.WaypointsFor(s.Namespace, "service")
 			}
-			if len(candidates) == 1 {
+			// Without a policy for it, a waypoint may be unused, or meant for other traffic.
+			isTargeted := func(w istio.Object) bool { return set.IsTargeted(manifest.GatewayObject(w.Namespace, w.Name)) }
+			if len(candidates) == 1 && (set.IsTargeted(s.Object) || isTargeted(candidates[0])) {
 				s.Waypoint = &candidates[0]
 			}
 		}
@@ -90,7 +92,11 @@ func hopsTo(set *manifest.Set, destination istio.Object, o Options) (all []Hop) 
 	toOtherPods := slices.DeleteFunc(slices.Clone(plan.For(nil).Paths), func(path ProxySequence) bool {
 		return path.Routing == "" || len(path.Proxies) < 2
 	})
-	for _, path := range slices.Concat(plan.Paths, toOtherPods) {
+	toOwnPods := plan.Paths
+	if !slices.ContainsFunc(plan.For(nil).Paths, func(path ProxySequence) bool { return path.Routing == "" }) {
+		toOwnPods = nil // routes send every request elsewhere
+	}
+	for _, path := range slices.Concat(toOwnPods, toOtherPods) {
 		if len(path.Proxies) == 0 || path.Proxies[0].Enforcer != istio.ByWaypoint {
 			return nil
 		}

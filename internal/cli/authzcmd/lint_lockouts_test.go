@@ -35,11 +35,17 @@ func disablingRule(rule, policy string) string {
 func TestLintNamesAssumptionsOfLockout(t *testing.T) {
 	files := filesFromManifests
 	labeled := strings.Replace(lockoutCart, "labels: {}", "labels: {istio.io/use-waypoint: waypoint}", 1)
+	chart := func(policy string) map[string]string {
+		return files(strings.ReplaceAll(lockoutGateway+lockoutCart+policy, "namespace: shop, ", ""))
+	}
 	scraped := cartPodsAllow("namespaces: [monitoring]", `ports: ["9090"]`)
 	runCommandCases(t, []commandCase{
 		{"nothing is missing", files(lockoutMesh, scraped), lintFile, exitDenied, "!assumes"},
 		{"no Namespace", files(lockoutGateway, lockoutCart, defaultDeny), lintFile, exitDenied, "The Namespace is not in the input"},
 		{"no Gateway", files(lockoutNamespace, lockoutCart, defaultDeny), lintFile, exitDenied, "The Gateway is not in the input"},
+		{"a waypoint that no policy mentions", files(lockoutGateway, serviceYAML("cart", ""), defaultDeny), lintFile, exitOK, noLockout},
+		{"a chart without a namespace", chart(cartPodsAllow(fromWaypoint, "")), lintFile, exitOK, noLockout},
+		{"such a chart with a default deny", chart(defaultDeny), lintFile, exitDenied, lockoutFinding},
 		{"neither", files(labeled, defaultDeny), lintFile, exitOK, noLockout},
 		{
 			"another repository", files(lockoutMesh, defaultDeny), lintFile, exitDenied,
@@ -67,6 +73,11 @@ func TestLintFindsLockoutOfSomePods(t *testing.T) {
 	backend := objectYAML("v1", "Service", "next", "istio.io/use-waypoint: none", "selector: {app: next}, ports: [{name: http, port: 80}]") +
 		httpRouteYAML("split", `kind: Service, group: "", name: cart`, "{backendRefs: [{name: cart, port: 80}, {name: next, port: 80}]}")
 	headless := strings.Replace(lockoutNamespace+lockoutGateway+serviceYAML("cart", "clusterIP: None, "), "port: 80,", "port: 8080,", 1)
+	toNext := strings.Replace(backend, "{name: cart, port: 80}, ", "", 1)
+	metrics := objectYAML("v1", "Service", "metrics", "", "selector: {app: cart}, ports: [{name: http, port: 9090}]")
+	forMetrics := strings.NewReplacer("name: cart", "name: metrics", "name: clients", "name: metrics").Replace(lockoutClients)
+	noWorkload := strings.Replace(lockoutMesh, cartDeploymentYAML(""), "", 1)
+	closesAdmin := allowRulesYAML("admin", cartSelector+", action: DENY", podRuleYAML("", `ports: ["8081"]`))
 	withSidecars := strings.Replace(lockoutMesh, ambientLabel, sidecarInjectionLabel, 1)
 	runCommandCases(t, []commandCase{
 		{"a port that may be closed on purpose", files(twoPorts, onFirstPort), lintFile, exitOK, noLockout},
@@ -77,6 +88,11 @@ func TestLintFindsLockoutOfSomePods(t *testing.T) {
 		},
 		{"one of two workloads", files(lockoutNamespace, lockoutCart, second, defaultDeny, onlySecond), lintFile, exitDenied, "of Workload shop/cart sees"},
 		{"the backend of a route", files(lockoutMesh, backend, defaultDeny, onFirstPort), lintFile, exitDenied, "the pods of Service/shop/next"},
+		{"pods that a route avoids", files(lockoutMesh, toNext, policyYAML("old", cartSelector)), lintFile, exitDenied, noLockout},
+		{"a Service for the metrics port", files(lockoutMesh, metrics, onFirstPort), lintFile, exitOK, noLockout},
+		{"the same without the workload", files(noWorkload, metrics, onFirstPort), lintFile, exitOK, noLockout},
+		{"such a Service with a policy", files(lockoutMesh, metrics, onFirstPort, forMetrics), lintFile, exitDenied, "on the target port 9090"},
+		{"a DENY rule for the second port", files(twoPorts, cartPodsAllow(fromWaypoint, ""), closesAdmin), lintFile, exitDenied, noLockout},
 		{"a headless Service", files(headless, cartDeploymentYAML(""), cartPodsAllow("namespaces: [web]", "")), lintFile, exitOK, noLockout},
 		{"a sidecar", files(withSidecars, defaultDeny), lintFile, exitDenied, "the sidecar of Workload shop/cart"},
 		{"a sidecar that admits one method", files(withSidecars, cartPodsAllow(fromWaypoint, "methods: [POST]")), lintFile, exitOK, noLockout},
