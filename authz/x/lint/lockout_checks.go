@@ -17,12 +17,12 @@ func (l *linter) checkWaypointHops() {
 	l.confirmedPrincipals = l.manifests.ConfirmedPrincipals()
 	all := proxypath.FindHops(l.manifests)
 	denials := map[proxypath.Hop]authz.Source{}
-	admitting := map[string]bool{} // the pods that admit a waypoint on any port
+	open := map[string][]proxypath.Hop{} // by podsKey
 	for _, hop := range slices.Concat(all...) {
 		if rule, ok := l.deniesHop(hop); ok {
 			denials[hop] = rule
 		} else if hop.Pods != nil {
-			admitting[podsKey(hop)] = true
+			open[podsKey(hop)] = append(open[podsKey(hop)], hop)
 		}
 	}
 	for _, hops := range all {
@@ -33,7 +33,7 @@ func (l *linter) checkWaypointHops() {
 				p.hopsByWaypoint[waypoint] = append(p.hopsByWaypoint[waypoint], hop)
 			}
 		}
-		l.checkLockouts(hops, denials, admitting)
+		l.checkLockouts(hops, denials, open)
 	}
 }
 
@@ -50,15 +50,23 @@ func (l *linter) deniesHop(hop proxypath.Hop) (rule authz.Source, ok bool) {
 }
 
 // checkLockouts finds the pods that deny the waypoint, among the hops to one destination.
-func (l *linter) checkLockouts(hops []proxypath.Hop, denials map[proxypath.Hop]authz.Source, admitting map[string]bool) {
+func (l *linter) checkLockouts(
+	hops []proxypath.Hop, denials map[proxypath.Hop]authz.Source, open map[string][]proxypath.Hop,
+) {
 	isClosed := allMatch(hops, func(hop proxypath.Hop) bool {
 		_, isDenied := denials[hop]
 		return isDenied
 	})
 	for _, hop := range hops {
-		// Pods may keep one of several ports closed on purpose.
 		rule, isDenied := denials[hop]
-		if isDenied && (!admitting[podsKey(hop)] || l.isPortMeantToBeOpen(hop, rule, isClosed)) {
+		if !isDenied {
+			continue
+		}
+		// Pods may keep one of several ports closed on purpose. A port that is open to
+		// every client does not show that their ALLOW policies provide for the waypoint.
+		others := open[podsKey(hop)]
+		mayBeIntended := (len(others) > 0 && !rule.IsZero()) || slices.ContainsFunc(others, l.deniesOtherClients)
+		if !mayBeIntended || l.isPortMeantToBeOpen(hop, rule, isClosed) {
 			l.recordLockout(hop, rule)
 		}
 	}

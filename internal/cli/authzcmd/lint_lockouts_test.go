@@ -77,6 +77,8 @@ func TestLintFindsLockoutOfSomePods(t *testing.T) {
 	metrics := objectYAML("v1", "Service", "metrics", "", "selector: {app: cart}, ports: [{name: http, port: 9090}]")
 	forMetrics := strings.NewReplacer("name: cart", "name: metrics", "name: clients", "name: metrics").Replace(lockoutClients)
 	noWorkload := strings.Replace(lockoutMesh, cartDeploymentYAML(""), "", 1)
+	unprotected := serviceYAML("cart", "") + cartDeploymentYAML("")
+	scrapes := cartPodsAllow("", `ports: ["9090"]`)
 	closesAdmin := allowRulesYAML("admin", cartSelector+", action: DENY", podRuleYAML("", `ports: ["8081"]`))
 	withSidecars := strings.Replace(lockoutMesh, ambientLabel, sidecarInjectionLabel, 1)
 	runCommandCases(t, []commandCase{
@@ -92,6 +94,7 @@ func TestLintFindsLockoutOfSomePods(t *testing.T) {
 		{"a Service for the metrics port", files(lockoutMesh, metrics, onFirstPort), lintFile, exitOK, noLockout},
 		{"the same without the workload", files(noWorkload, metrics, onFirstPort), lintFile, exitOK, noLockout},
 		{"such a Service with a policy", files(lockoutMesh, metrics, onFirstPort, forMetrics), lintFile, exitDenied, "on the target port 9090"},
+		{"only such a Service is open", files(lockoutNamespace, lockoutGateway, unprotected, metrics, scrapes), lintFile, exitDenied, "on the target port 8080"},
 		{"a DENY rule for the second port", files(twoPorts, cartPodsAllow(fromWaypoint, ""), closesAdmin), lintFile, exitDenied, noLockout},
 		{"a headless Service", files(headless, cartDeploymentYAML(""), cartPodsAllow("namespaces: [web]", "")), lintFile, exitOK, noLockout},
 		{"a sidecar", files(withSidecars, defaultDeny), lintFile, exitDenied, "the sidecar of Workload shop/cart"},
