@@ -54,7 +54,8 @@ func (s *KubectlStep) helmEdit() *helmEdit {
 }
 
 func (e *helmEdit) shellCommand(k kubectl.Command) string {
-	return fmt.Sprintf(`owners=$(%s) && %s && %s "$owners"`, k.CommandLine(e.read...), k.CommandLine(e.edit...), k.CommandLine(e.restore...))
+	// With "set -e", a shell would ignore the failure of a command that && follows.
+	return fmt.Sprintf(`owners=$(%s); %s; %s "$owners"`, k.CommandLine(e.read...), k.CommandLine(e.edit...), k.CommandLine(e.restore...))
 }
 
 // run returns the output of the edit. It only warns if the owners cannot be restored,

@@ -3,7 +3,9 @@ package rollout
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"slices"
+	"strings"
 )
 
 // This file finds the edits of a plan that are unsafe because the next sync by Helm,
@@ -74,11 +76,25 @@ func (c *comparison) addRestoredLabels(steps []KubectlStep) {
 		}
 		addOnce(&c.Unsafe, "%s is managed by %s, whose next sync would set a label that names the deleted waypoint %s",
 			describeObject(&o), o.manager(), c.waypoint)
+		edit := "--force --dry-run prints the edit"
+		if !slices.ContainsFunc(steps, func(s KubectlStep) bool { return s.target != nil && s.target.key() == o.key() }) {
+			edit = "as in the cluster, it needs " + o.describeWaypointLabels()
+		}
 		if isFixSafe {
-			addOnce(&c.Fixes, "move %s off the waypoint in its manifest, deploy it, and run the command again; --force --dry-run prints the edit",
-				describeObject(&o))
+			addOnce(&c.Fixes, "move %s off the waypoint in its manifest, deploy it, and run the command again; %s", describeObject(&o), edit)
 		}
 	}
+}
+
+// describeWaypointLabels lists the labels with which o chooses its waypoints.
+func (o *kubeObject) describeWaypointLabels() string {
+	var labels []string
+	for _, name := range slices.Sorted(maps.Keys(o.Metadata.Labels)) {
+		if strings.HasPrefix(name, useWaypointLabel) {
+			labels = append(labels, name+"="+o.Metadata.Labels[name])
+		}
+	}
+	return cmp.Or(strings.Join(labels, " and "), "no waypoint label")
 }
 
 // manifestNamesWaypoint reports whether the label at the given path names the
@@ -91,8 +107,11 @@ func (c *comparison) manifestNamesWaypoint(o *kubeObject, label []string) bool {
 	}
 	isSet := stringAt(live, label...) == c.waypoint.name
 	isOwned := o.isOwnedByInstaller(label)
+	if o.lastApplied(label) == c.waypoint.name { // Argo CD and kubectl also apply a chart's output
+		return true
+	}
 	if !o.isManagedByHelm() {
-		return (isSet && isOwned) || o.lastApplied(label) == c.waypoint.name
+		return isSet && isOwned
 	}
 	// Helm still owns a label that a command has changed or removed. A move is
 	// committed if Helm also owns the annotation that records the change.

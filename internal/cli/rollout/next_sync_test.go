@@ -89,11 +89,23 @@ func TestDeleteAfterUncommittedRollback(t *testing.T) {
 			r := newShop(t, tool, tool, labeled)
 			r.commit(tool, r.mustRun("apply own cart 100").toCommit...)
 			rollback := r.sync().mustRun("canary own cart 0")
-			expectLine(t, name, r.plan("delete own").Unsafe, "names the deleted waypoint shop/own")
+			stopped := r.plan("delete own")
+			expectLine(t, name, stopped.Unsafe, "names the deleted waypoint shop/own")
+			// Removing the label would leave a Service that had its own without a waypoint.
+			labels := map[string]string{"namespace": "no waypoint label", "services": "istio.io/use-waypoint=waypoint"}
+			expectLine(t, name, stopped.Fixes, "it needs "+labels[labeled])
 			r.commit(tool, rollback.toCommit...)
 			expectLine(t, name+", after the commit", r.sync().plan("delete own").Unsafe, "")
 		}
 	}
+}
+
+func TestDeleteSeesLabelInRenderedChart(t *testing.T) {
+	r := newShop(t, argoCD, argoCD, "namespace")
+	r.write(argoCD, "label Service shop/cart app.kubernetes.io/managed-by=Helm")
+	r.sync().mustRun("apply own cart 100")
+	r.write(argoCD, "label Service shop/cart istio.io/use-waypoint=own")
+	expectLine(t, "delete", r.sync().plan("delete own").Unsafe, "names the deleted waypoint shop/own")
 }
 
 func TestRollbackFromMissingWaypointIgnoresSync(t *testing.T) {
