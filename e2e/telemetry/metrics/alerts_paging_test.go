@@ -104,6 +104,12 @@ func TestCriticalAlertsNeedLastingFailure(t *testing.T) {
 			want:   "WaypointCannotDecide",
 		},
 		{
+			name:   "the provider is down, with a request every 3 minutes",
+			series: failingChecks(provider, happensEvery(3*time.Minute, forever), problemFor(forever), never),
+			want:   "WaypointCannotDecide",
+			within: 10 * time.Minute, // the first request comes after 3 minutes
+		},
+		{
 			name:   "one of a provider's two pods fails",
 			series: failingChecks(provider, happensEvery(200*time.Millisecond, forever), flapping, steadyTraffic(5)),
 			want:   "WaypointCannotDecide",
@@ -131,6 +137,10 @@ func TestCriticalAlertsNeedLastingFailure(t *testing.T) {
 			series: failingHandshakes(happensOnce, problemFor(problemExpiry)),
 		},
 		{
+			name:   "such a connection among TCP probes",
+			series: failingHandshakes(fewFailures, problemFor(problemExpiry)),
+		},
+		{
 			name:   "a port scanner",
 			series: failingHandshakes(fewFailures, never),
 		},
@@ -138,6 +148,7 @@ func TestCriticalAlertsNeedLastingFailure(t *testing.T) {
 			name:   "clients keep connecting with an old root",
 			series: failingHandshakes(fewFailures, problemFor(forever)),
 			want:   "WaypointRefusesClients",
+			within: 7 * time.Minute,
 		},
 		{
 			name:   "the root of a waypoint with little traffic was replaced",
