@@ -182,7 +182,9 @@ func (c *commitCase) addTargets(pattern *regexp.Regexp, lines []string) {
 func (c *commitCase) checkDelete(gateway string, p commandPlan) {
 	isNamed := false
 	for key := range c.manifests {
-		isNamed = isNamed || (c.tools[key] != plainKubectl && slices.Contains(namedWaypoints(c.manifests, key), gateway))
+		if c.tools[key] != plainKubectl && slices.Contains(namedWaypoints(c.manifests, key), gateway) {
+			isNamed = true
+		}
 	}
 	objects := strings.Contains(strings.Join(p.Unsafe, "\n"), "whose next sync would set")
 	warns := c.apps == helm3 && strings.Contains(strings.Join(p.NotChecked, "\n"), "whether the manifest")
