@@ -134,7 +134,8 @@ func (l *linter) withLockout(p *lintedPolicy, traps []istio.Pitfall) []istio.Pit
 		return slices.DeleteFunc(slices.Clone(traps), isLockout)
 	}
 	// Whoever has accepted the selector may admit the waypoint in other files.
-	if p.lockout != nil && !slices.ContainsFunc(traps, isLockout) && l.isEnabledFor(p, findingid.SelectorBehindWaypoint) {
+	isAccepted := !l.isEnabledFor(p, findingid.SelectorBehindWaypoint)
+	if p.lockout != nil && !isAccepted && !slices.ContainsFunc(traps, isLockout) {
 		return append(traps, *p.lockout)
 	}
 	return traps

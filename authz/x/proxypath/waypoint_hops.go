@@ -30,7 +30,9 @@ func FindHops(set *manifest.Set) (all [][]Hop) {
 				candidates = set.WaypointsFor(s.Namespace, "service")
 			}
 			// Without a policy for it, a waypoint may be unused, or meant for other traffic.
-			isTargeted := func(w istio.Object) bool { return set.IsTargeted(manifest.GatewayObject(w.Namespace, w.Name)) }
+			isTargeted := func(w istio.Object) bool {
+				return set.IsTargeted(manifest.GatewayObject(w.Namespace, w.Name))
+			}
 			if len(candidates) == 1 && (set.IsTargeted(s.Object) || isTargeted(candidates[0])) {
 				s.Waypoint = &candidates[0]
 			}

@@ -77,7 +77,8 @@ func (c *comparison) addRestoredLabels(steps []KubectlStep) {
 		addOnce(&c.Unsafe, "%s is managed by %s, whose next sync would set a label that names the deleted waypoint %s",
 			describeObject(&o), o.manager(), c.waypoint)
 		edit := "--force --dry-run prints the edit"
-		if !slices.ContainsFunc(steps, func(s KubectlStep) bool { return s.target != nil && s.target.key() == o.key() }) {
+		editsObject := func(s KubectlStep) bool { return s.target != nil && s.target.key() == o.key() }
+		if !slices.ContainsFunc(steps, editsObject) {
 			edit = "as in the cluster, it needs " + o.describeWaypointLabels()
 		}
 		if isFixSafe {
