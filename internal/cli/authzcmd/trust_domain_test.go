@@ -128,7 +128,7 @@ func TestMigrateNamesTrustDomain(t *testing.T) {
 		{"local account", "corp.example/ns/shop/sa/default", "", exitError, "pass it in --trust-domain"},
 		{"flag", "corp.example/ns/shop/sa/default", "--trust-domain corp.example", exitOK, "(corp.example/ns/shop/sa/waypoint)"},
 		{"no evidence", frontPrincipal, "", exitDenied, assumes},
-		{"no evidence in JSON", frontPrincipal, "-o json", exitDenied, assumes},
+		{"no evidence in JSON", frontPrincipal, "-o json", exitDenied, `"assumedTrustDomain": "cluster.local"`},
 		{"federated client", "partner.example/ns/billing/sa/api", "", exitDenied, assumes},
 	} {
 		t.Run(c.name, func(t *testing.T) {
