@@ -121,6 +121,9 @@ func (r *filterBodyReader) Buffered() (n int, complete bool) {
 	if len(r.buffered) > 0 || r.complete || len(r.filters) > 0 {
 		return len(r.buffered), r.complete
 	}
+	if r.closed.Load() {
+		return 0, false // the source may serve another request by now
+	}
 	return r.unbufferedSource.Buffered()
 }
 
