@@ -43,6 +43,7 @@ func (mt *meshTest) testCommits(ctx context.Context, t *testing.T) {
 	}
 	if isLongRun() {
 		tests["helm-first"] = (*commitTest).firstWaypoint
+		tests["helm-image"] = (*commitTest).adoptedImage
 		tests["helm-pods"] = (*commitTest).podTemplate
 		tests["helm-client-side"] = (*commitTest).clientSideHelm
 		for _, tool := range []string{"helm4", "argo", "server_side"} {
@@ -152,6 +153,17 @@ func (c *commitTest) rollbackAfterPromotion() {
 func (c *commitTest) firstWaypoint() {
 	c.run("rm templates/AuthorizationPolicy-read.yaml; helm4; own cart; w delete cart-waypoint --yes", 0)
 	c.expectLabels("", "", "")
+}
+
+// adoptedImage changes the image of a Gateway that Helm has adopted, and rolls it back.
+func (c *commitTest) adoptedImage() {
+	const image = `k get gateway.gateway.networking.k8s.io cart-waypoint -o 'jsonpath=[{.metadata.annotations.sidecar\.istio\.io/proxyImage}]'`
+	c.run("enroll; helm4", 0)
+	c.commit("own cart")
+	c.run("helm4", 0, "REVISION: 2")
+	c.run(`sed -i "s|$IMAGE|$NEXT|" templates/Gateway-cart-waypoint.yaml; helm4`, 1, "conflict")
+	c.run("$HELM/helm4 upgrade app . -n $NS --force-conflicts; "+image, 0, "["+SlowWaypointImage+"]")
+	c.run("$HELM/helm4 rollback app 2 -n $NS --force-conflicts; "+image, 0, "["+WaypointImage+"]")
 }
 
 // clientSideHelm commits a move with Helm 3, which leaves no trace of that.
