@@ -1,8 +1,5 @@
 // Package failurereason holds the reasons for failed requests that the CLI
 // recognizes in the output of a proxy.
-//
-// The proxy and the CLI may be of different releases, so the values must not
-// change. To reword a reason, add a constant, and keep recognizing the old one.
 package failurereason
 
 import (
@@ -34,16 +31,10 @@ const (
 // caused, and that Envoy would therefore have too.
 const ExternalProcessor = "the external processor "
 
-// These are former wordings, which the proxies of earlier releases report.
-const (
-	formerObsFold         = "a folded line (obs-fold)"
-	formerControlInHeader = "a control character in a field value"
-)
-
 var toleratedByEnvoy = []string{
 	BareLF, ObsFold, SeveralEmptyLines, ControlInHeader, ControlInChunk, SeveralHosts, InvalidHost, InvalidURIAuthority,
 	InvalidAuthority, ListedInConnection, NotAllowedInTrailers, LongChunkSize, WhitespaceInChunkSize, UnterminatedChunk,
-	LowercaseMethod, formerObsFold, formerControlInHeader,
+	LowercaseMethod,
 }
 
 // IsToleratedByEnvoy reports whether reason is about a malformed message that

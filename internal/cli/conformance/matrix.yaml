@@ -4,9 +4,6 @@
 # matrixCase and matrixRequest describe the keys. $NS is the namespace, $SA is the start of the
 # principal of a matrix account, $MANY is 70 values that no request has, $LONG is 9,000 letters,
 # and $WS is white space.
-#
-# Users keep a matrix installed while they upgrade the CLI, so never change the objects of a case.
-# Add a case instead, and give it the next edition.
 
 # Clients
 
@@ -41,7 +38,6 @@
   miss: [{from: other}, {from: client2}]
 - name: short-accounts # a name without a namespace is in the policy's namespace
   feature: serviceAccounts
-  edition: 1
   since: "1.25"
   rules:
   - from: [{source: {serviceAccounts: [conformance-client]}}]
@@ -116,7 +112,6 @@
   - {headers: ["x-real-ip: 198.51.100.7", "forwarded: for=198.51.100.7", "x-envoy-external-address: 198.51.100.7"]}
 - name: single-ipv6 # an address without a prefix length has all 128 bits
   feature: remoteIpBlocks
-  edition: 1
   policies: [{rules: [{from: [{source: {remoteIpBlocks: ["2001:db8::a"]}}]}]}]
   allow: [{headers: ["x-forwarded-for: 2001:db8::a"]}, {headers: ["x-forwarded-for: 2001:DB8:0:0:0:0:0:A"]}]
   deny: [{headers: ["x-forwarded-for: 2001:db8::b"]}, {headers: ["x-forwarded-for: 2001:db8::ab"]}]
@@ -204,21 +199,18 @@
     {path: /last/}, {path: /last/a/b}, {path: /many}, {path: /manyx/a}, {path: /v1.0/a/b/c}, {path: /v1x0/a/b/end}]
 - name: template-examples # those of the reference, beside other kinds of paths
   feature: path templates
-  edition: 1
   policies: [{rules: [{to: [{operation: {paths: [/plain, "/any/{**}/", "/pre*", "/foo/{*}/bar/{**}", "*.png"]}}]}]}]
   allow: [{path: /any/bar/}, {path: /any/bar/baz/}, {path: /any//}, {path: /foo/buzz/bar/}, {path: /foo/buzz/bar/baz},
     {path: /plain}, {path: /prefix}, {path: /a/b.png}]
   deny: [{path: /any/bar}, {path: /foo/buzz/bar}, {path: /foo/a/b/bar/}, {path: /plain/a}]
 - name: template-characters
   feature: path templates
-  edition: 1
   fixedIn: "1.27"
   policies: [{action: DENY, rules: [{to: [{operation: {paths: ["/one/{*}/end", "/many/{**}"]}}]}]}]
   allow: [{path: "/other/a*b"}]
   deny: [{path: "/one/a*b/end"}, {path: "/many/a*b"}, {path: "/many/!$&'()+,"}] # CVE-2025-46821
 - name: grpc-methods
   feature: gRPC methods
-  edition: 1
   policies: [{rules: [{to: [{operation: {methods: [POST], paths: [/shop.Cart/Get, "/shop.Items/*"]}}]}]}]
   base: {headers: ["content-type: application/grpc"]}
   allow: [{method: POST, path: /shop.Cart/Get}, {method: POST, path: /shop.Items/List}]
@@ -344,7 +336,6 @@
   miss: [{}, {claims: {sub: cy}}, {claims: {sub: anna}}, {claims: {sub: Ann}}, {claims: {iss: second.invalid}}]
 - name: user-patterns # a wildcard can stand for a part of either the issuer or the subject
   feature: requestPrincipals
-  edition: 1
   jwtRules: [{}, {issuer: second.invalid}, {issuer: third.invalid}]
   policies:
   - rules:
@@ -389,7 +380,6 @@
   miss: [{claims: {azp: apps}}, {claims: {aud: app, sub: app}}, {}]
 - name: audience-patterns
   feature: request.auth.audiences
-  edition: 1
   jwtRules: [{}]
   policies:
   - action: DENY
@@ -400,7 +390,6 @@
   deny: [{claims: {aud: shop.example}}, {claims: {aud: [a, shop.example, b]}}, {path: /any, claims: {aud: a}}, {path: /any, claims: {aud: [a, b]}}]
 - name: presenter-patterns
   feature: request.auth.presenter
-  edition: 1
   jwtRules: [{}]
   policies:
   - action: DENY
@@ -427,7 +416,6 @@
   miss: [{claims: {realm: {roles: [a]}}}, {claims: {realm: admin, roles: admin, realm.roles: admin}}, {claims: {"https://a.example/Team": ""}}, {claims: {scope: read writer}}]
 - name: more-claim-forms # registered, deeply nested and negated claims, and any value of a list
   feature: request.auth.claims
-  edition: 1
   jwtRules: [{}, {issuer: ann@second.invalid}]
   policies:
   - action: DENY
@@ -529,7 +517,6 @@
     {headers: ["x-a: a"]}, {headers: ["x-b: b"]}, {headers: ["x-a: ab", "x-b: b"]}, {headers: ["x-a: b", "x-b: a"]}]
 - name: exceptions # a field and its negation must both hold
   feature: compound rules
-  edition: 1
   jwtRules: [{}]
   policies:
   - rules:
@@ -626,13 +613,11 @@
 - {name: gateway-only, feature: Gateway policies, policies: [], allow: [{port: 48181}], deny: [{from: gateway, port: 48181}]}
 - name: first-target
   feature: several targets
-  edition: 1
   policies: []
   allow: [{}]
   deny: [{path: /a}]
 - name: second-target
   feature: several targets
-  edition: 1
   policies:
   - action: DENY
     targetRefs: [{kind: Service, group: "", name: conformance-first-target}, {kind: Service, group: "", name: conformance-second-target}]
@@ -641,11 +626,10 @@
   deny: [{path: /a}]
 - name: core-group
   feature: targets in the group core
-  edition: 1
   policies: [{action: DENY, targetRefs: [{kind: Service, group: core, name: conformance-core-group}], rules: *a}]
   allow: [{}]
   deny: [{path: /a}]
-- {name: default-action, feature: default action, edition: 1, policies: [{omitsAction: true, rules: *a}], allow: [{path: /a}], deny: [{}]}
+- {name: default-action, feature: default action, policies: [{omitsAction: true, rules: *a}], allow: [{path: /a}], deny: [{}]}
 - {name: audit, feature: AUDIT, policies: [{action: AUDIT, rules: *a}], allow: [{path: /a}, {}]}
 - {name: audit-allow, feature: AUDIT, policies: [{action: AUDIT, rules: *a}, {rules: *b}], allow: [{path: /b}], deny: [{path: /a}]}
 - {name: audit-deny, feature: AUDIT, policies: [{action: AUDIT, rules: [{}]}, {action: DENY, rules: *a}], allow: [{}], deny: [{path: /a}]}
@@ -654,7 +638,6 @@
 - {name: dry-run-deny, feature: dry run, policies: [{dryRun: true, action: DENY, rules: *a}, {action: DENY, rules: *b}], allow: [{path: /a}], deny: [{path: /b}]}
 - name: dry-run-false
   feature: dry run
-  edition: 1
   policies: [{annotations: {istio.io/dry-run: "false"}, action: DENY, rules: *a}]
   allow: [{}]
   deny: [{path: /a}]
@@ -716,7 +699,6 @@
   deny: [{from: client2}, {from: other}]
 - name: tcp-conditions
   feature: TCP rules
-  edition: 1
   policies:
   - action: DENY
     rules:
@@ -729,7 +711,6 @@
   deny: [{}, {from: second, port: 48184}]
 - name: tcp-address-conditions
   feature: TCP rules with addresses
-  edition: 1
   fixedIn: "1.31.4"
   policies:
   - action: DENY
@@ -744,7 +725,6 @@
   deny: [{}, {from: second}, {from: pre}]
 - name: tcp-accounts
   feature: serviceAccounts
-  edition: 1
   since: "1.25"
   policies:
   - rules:
@@ -756,7 +736,6 @@
   deny: [{from: client2}, {from: other, port: 48184}]
 - name: tcp-trust-domains
   feature: trustDomains
-  edition: 1
   since: "1.30.2"
   policies:
   - rules:
@@ -771,7 +750,6 @@
 # On a TCP port, an ALLOW rule with an HTTP attribute matches nothing, and a DENY rule loses the attribute.
 - name: tcp-allow-http
   feature: HTTP attributes on TCP
-  edition: 1
   policies:
   - rules:
     - from: [{source: {principals: [$SA-client]}}]
@@ -786,7 +764,6 @@
   deny: [{from: other}]
 - name: tcp-deny-http
   feature: HTTP attributes on TCP
-  edition: 1
   policies:
   - action: DENY
     rules:
@@ -800,7 +777,6 @@
   deny: [{from: second}, {from: other}, {from: pre}, {from: prefix}, {from: suffix}]
 - name: tcp-deny-only-http # nothing is left of the rule, so it matches every connection
   feature: HTTP attributes on TCP
-  edition: 1
   policies: [{action: DENY, rules: [{to: [{operation: {methods: [POST]}}]}]}]
   base: *tcp
   deny: [{}]

@@ -25,12 +25,9 @@ type matrixCase struct {
 	// Since is the first Istio release that accepts the policies. FixedIn is the
 	// first of which the decisions are required.
 	Since, FixedIn string
-	// Edition counts the times that cases were added before this one was. A matrix
-	// of an earlier edition lacks the case, and must still pass.
-	Edition       int
-	NeedsSourceIP bool          // the decisions depend on the tester's address
-	JWTRules      []object      // the issuer and the keys have defaults
-	Base          matrixRequest // defaults for the requests
+	NeedsSourceIP  bool          // the decisions depend on the tester's address
+	JWTRules       []object      // the issuer and the keys have defaults
+	Base           matrixRequest // defaults for the requests
 
 	// Fields lists policy fields and condition keys that mean the same. Each is
 	// tested in an ALLOW, and negated in a DENY. Unless Brief is set, the first

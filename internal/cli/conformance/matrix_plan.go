@@ -53,31 +53,18 @@ func (p *TestRequestPlan) matrixCaseFor(service string) *matrixCase {
 	return nil
 }
 
-const olderMatrixAdvice = `the installed matrix lacks newer cases; to add them, apply the output of "waypoint conformance matrix" again`
-
 // addMissingFeatures lists the cases that the installed matrix lacks. services are
 // the names of the installed Services.
 func (p *TestRequestPlan) addMissingFeatures(services []string) {
-	edition := 0
-	for _, name := range services {
-		if c := p.matrixCaseFor(name); c != nil {
-			edition = max(edition, c.Edition)
-		}
-	}
 	namespace, _, _ := strings.Cut(p.WaypointGatewayName, "/")
 	for _, c := range p.matrix.cases {
 		name := "Service/" + namespace + "/" + GeneratedResourceNamePrefix + c.Name
 		if slices.Contains(services, name) {
 			continue
 		}
-		omitted := OmittedRequests{Service: name, isNewCase: c.Edition > edition}
-		switch {
-		case omitted.isNewCase:
-			omitted.Reason = olderMatrixAdvice
-		case c.Since != "":
-			omitted.Reason = "this part of the matrix is not installed; it requires Istio " + c.Since
-		default:
-			omitted.Reason = "this part of the matrix is not installed"
+		omitted := OmittedRequests{Service: name, Reason: "this part of the matrix is not installed"}
+		if c.Since != "" {
+			omitted.Reason += "; it requires Istio " + c.Since
 		}
 		p.OmittedRequests = append(p.OmittedRequests, omitted)
 	}

@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
@@ -94,8 +92,7 @@ func (c *holdCheck) checkRestart(r *restart, isRollback bool) {
 
 func (c *holdCheck) checkMove(m move) {
 	isEnded := func(_ *proxyStatus, hold *problems.Problem) bool {
-		hosts := heldHosts(hold)
-		return len(hosts) == 0 || slices.ContainsFunc(hosts, func(host string) bool {
+		return len(hold.Services) == 0 || slices.ContainsFunc(hold.Services, func(host string) bool {
 			return c.cluster.hasHost(m.destination, host)
 		})
 	}
@@ -168,27 +165,6 @@ func (sn *Snapshot) readProxiesOf(w waypointRef) ([]*proxyStatus, error) {
 		return nil, err
 	}
 	return n.readProxies(workload.pods), nil
-}
-
-// heldServicePattern matches a host in the reason for a hold.
-var heldServicePattern = lazyregexp.New(`\bService ([^\s,]+\.[^\s,]+)`)
-
-// heldHosts returns [problems.Problem.Services] for hold. The proxies of earlier
-// releases lack that field, but name the filter chain, or a plugin's first Services.
-func heldHosts(hold *problems.Problem) (hosts []string) {
-	if len(hold.Mistakes) > 0 {
-		return hold.Services
-	}
-	if strings.Contains(hold.AffectedScope, istioname.InboundVIP+"|") {
-		return []string{istioname.ClusterHost(hold.AffectedScope)}
-	}
-	if strings.Contains(hold.Reason, " more are held") || strings.Contains(hold.Reason, "filter chain ") {
-		return nil
-	}
-	for _, match := range heldServicePattern().FindAllStringSubmatch(hold.Reason, -1) {
-		hosts = append(hosts, match[1])
-	}
-	return hosts
 }
 
 // hasHost reports whether requests to host, an element of

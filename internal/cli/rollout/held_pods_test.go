@@ -109,13 +109,6 @@ func TestHeldServiceDoesNotMove(t *testing.T) {
 		return `{"kind":"config_behind","services":[` + services + `],` +
 			`"mistakes":[{"source":"VirtualService shop/cart","detail":"invalid header","effect":"Requests are held","action":"Correct it."}]}`
 	}
-	// An earlier release reports neither the mistakes nor the Services.
-	oldRoute := func(host string) string {
-		return `{"kind":"config_behind","affects":"Listener main_internal, filter chain inbound-vip|80|http|` + host + `"}`
-	}
-	oldPlugin := func(notice string) string {
-		return `{"kind":"config_behind","affects":"TypedExtensionConfig a","reason":"rejected; ` + notice + ` at their last valid configuration"}`
-	}
 	const other = "cart-v2.shop.svc.cluster.local"
 	for _, c := range []struct {
 		name, problem string
@@ -127,11 +120,6 @@ func TestHeldServiceDoesNotMove(t *testing.T) {
 		{"longer namespace", held(`"cart.shop2.svc.cluster.local"`), false},
 		{"pod IPs", held(`"pod IPs"`), false},
 		{"failing Service", strings.Replace(held(`"`+cartHost+`"`), "config_behind", "config_refused", 1), false},
-		{"route at an old proxy", oldRoute(cartHost), true},
-		{"other route at an old proxy", oldRoute(other), false},
-		{"plugin at an old proxy", oldPlugin("Service " + other + ", Service " + cartHost + " are held"), true},
-		{"other plugin at an old proxy", oldPlugin("Service " + other + " is held"), false},
-		{"abbreviated list at an old proxy", oldPlugin("Service " + other + " and 2 more are held"), true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

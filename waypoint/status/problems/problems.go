@@ -82,7 +82,7 @@ type Problem struct {
 	AffectedScope string        `json:"affects,omitempty"`
 	TrafficImpact TrafficImpact `json:"serves"`
 	// Mistakes explains configuration that was not applied. It is empty if the
-	// cause is not in the user's objects, and for the proxies of earlier releases.
+	// cause is not in the user's objects.
 	Mistakes []Mistake `json:"mistakes,omitempty"`
 	// Services lists the hosts whose requests the Mistakes affect. It is empty if
 	// those can be any.
