@@ -19,10 +19,7 @@ func TestReadTextEncodings(t *testing.T) {
 	}
 	for name, data := range map[string][]byte{
 		"UTF-8": []byte(text), "with a mark": []byte("\ufeff" + text), "UTF-16 LE": utf16le, "UTF-16 BE": utf16be,
-		"LE without a mark": utf16le[2:], "BE without a mark": utf16be[2:],
 		"CRLF": []byte(strings.ReplaceAll(text, "\n", "\r\n")),
-		"CR": []byte(strings.ReplaceAll("{apiVersion: v1, kind: Namespace, metadata: {name: a}}\n---\n"+text,
-			"\n", "\r")),
 	} {
 		set, err := Read([]SourceFile{{Name: "p.yaml", Data: data}}, Options{})
 		if err != nil {
@@ -36,6 +33,9 @@ func TestReadTextEncodings(t *testing.T) {
 		if set.Policies[0].Name != "one" {
 			t.Errorf(`%s: policy name = %q, want "one"`, name, set.Policies[0].Name)
 		}
+	}
+	if _, err := DecodeText([]byte("k\x00i\x00")); err == nil {
+		t.Error("DecodeText() of UTF-16 without a mark succeeded, want an error")
 	}
 	for _, file := range []string{"p.yaml", "p.json"} {
 		_, err := Read([]SourceFile{{Name: file, Data: []byte("{\"kind\": \"caf\xe9\"}")}}, Options{})

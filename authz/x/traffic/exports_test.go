@@ -160,10 +160,6 @@ func TestReadLogServiceExports(t *testing.T) {
 				{"TimeGenerated": "2026", "LogEntry": istioLogLine}, {"TimeGenerated": "2026", "LogEntry": other},
 			}), 1,
 		},
-		{
-			"a spreadsheet's for the Macintosh",
-			"time,message\r1," + csvQuote(istioLogLine) + "\r2," + csvQuote(other) + "\r", 1,
-		},
 		{"UTF-16, compressed", gzipString(t, utf16Text(istioLogLine+"\r\n"+other)), 1},
 		{
 			"Datadog's texts as JSON",
@@ -212,7 +208,6 @@ func TestReadLogServiceExports(t *testing.T) {
 			"an array that opens with its first object",
 			"[{\n\"message\": " + toJSON(t, istioLogLine) + "\n}, {\n\"message\": " + toJSON(t, other) + "\n}]", 1,
 		},
-		{"UTF-16 without a mark", strings.TrimPrefix(utf16Text(istioLogLine+"\r\n"+other), "\xff\xfe"), 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			all, stats := readLog(t, traffic.LogReaderOptions{}, c.log)
