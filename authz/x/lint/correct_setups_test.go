@@ -99,7 +99,7 @@ func TestPolicyForMetricsPort(t *testing.T) {
 		{"a Service with a waypoint", rule, lint.Warning, guarded + metrics + shopService("m", "", "ports: [{port: 90, targetPort: 9102}]")},
 		{"an unknown port name", rule, lint.Warning, guarded + metrics + shopService("m", "", "ports: [{port: 90, targetPort: m}]")},
 		{"one client, and a waypoint for pod IPs", rule, lint.Warning, enrolled + waypointForAll + service + pod + admitWaypoint + onPods(scraper)},
-		{"a DENY", rule, lint.Warning, guarded + shopPolicy("p", onCartPods+"action: DENY, "+rules(scraper))},
+		{"a DENY", rule, "", guarded + shopPolicy("p", onCartPods+"action: DENY, "+rules(scraper))},
 
 		{"the metrics port is no bypass", findingid.AroundWaypoint, "", guarded + closeCart + metrics},
 		{"nor is it in the waypoint's policy", findingid.AroundWaypoint, "", complete + closeCart + combined},
@@ -108,9 +108,8 @@ func TestPolicyForMetricsPort(t *testing.T) {
 		{"another policy admits the waypoint", findingid.WaypointDenied, "", guarded + metrics},
 		{"no policy admits the waypoint", findingid.WaypointDenied, lint.Error, complete + metrics},
 		{"the same for one client", findingid.WaypointDenied, lint.Error, complete + onPods(scraper)},
-		{"an annotation accepts that", findingid.WaypointDenied, "", complete + annotated},
+		{"an accepted selector", findingid.WaypointDenied, lint.Error, complete + annotated},
 	})
-	lintRun{silent: findingid.WaypointDenied, disabled: rule}.check(t, []findingsCase{{complete + metrics, ""}})
 }
 
 // Many namespaces have a Gateway named waypoint.

@@ -14,16 +14,23 @@ import (
 
 // isHarmless reports whether the pitfall t of p is part of a correct setup.
 func (l *linter) isHarmless(p *lintedPolicy, t istio.Pitfall) bool {
+	hops := p.hopsByWaypoint[t.Waypoint]
+	isForOtherPorts := len(hops) > 0 && len(p.expandedRules) > 0 &&
+		allMatch(p.expandedRules, func(r dnf.ExpandedRule) bool { return !isForClientsOf(&r, hops) })
 	switch t.ID {
+	case findingid.SeesWaypointIdentity:
+		return isForOtherPorts || p.lockout != nil
 	case findingid.SelectorBehindWaypoint, findingid.NamespaceWideNotAtWaypoint:
-		hops := p.hopsByWaypoint[t.Waypoint]
+		if !p.isAllow() {
+			return isForOtherPorts
+		}
 		missesClients := slices.ContainsFunc(p.expandedRules, func(r dnf.ExpandedRule) bool {
 			return !l.admitsOnlyGateways(p, &r) && isForClientsOf(&r, hops)
 		})
 		isDefaultDeny := len(p.expandedRules) == 0 || t.ID == findingid.NamespaceWideNotAtWaypoint
-		return p.isAllow() && !missesClients && (!isDefaultDeny || l.isWaypointClosed(hops, p.dryRun))
+		return !missesClients && (!isDefaultDeny || l.isWaypointClosed(hops, p.dryRun))
 	case findingid.AroundWaypoint:
-		hops := l.hopsByDestination[t.Service]
+		hops = l.hopsByDestination[t.Service]
 		return len(hops) > 0 && allMatch(hops, l.deniesOtherClients)
 	}
 	return false

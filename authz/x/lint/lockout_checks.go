@@ -126,21 +126,6 @@ func (l *linter) recordLockout(hop proxypath.Hop, rule authz.Source) {
 	}
 }
 
-// withLockout returns traps with the evaluator's verdict on p. Package istio also predicts
-// lockouts, but ignores ports and routes.
-func (l *linter) withLockout(p *lintedPolicy, traps []istio.Pitfall) []istio.Pitfall {
-	isLockout := func(t istio.Pitfall) bool { return t.ID == findingid.WaypointDenied }
-	if p.lockout == nil && p.isAllow() {
-		return slices.DeleteFunc(slices.Clone(traps), isLockout)
-	}
-	// Whoever has accepted the selector may admit the waypoint in other files.
-	isAccepted := !l.isEnabledFor(p, findingid.SelectorBehindWaypoint)
-	if p.lockout != nil && !isAccepted && !slices.ContainsFunc(traps, isLockout) {
-		return append(traps, *p.lockout)
-	}
-	return traps
-}
-
 // policiesAtPods returns the policies for the pods of hop. If there are no such pods, it
 // returns those for any pod in the namespace of the destination.
 func (l *linter) policiesAtPods(hop proxypath.Hop) []*lintedPolicy {

@@ -52,7 +52,7 @@ func TestLintNamesAssumptionsOfLockout(t *testing.T) {
 			"in another repository, add it to the input, or annotate this one with lint.gowaypoint.io/disable: waypoint-denied",
 		},
 		{"that annotation", files(lockoutNamespace, lockoutCart, disablingRule("waypoint-denied", defaultDeny)), lintFile, exitOK, noLockout},
-		{"an accepted selector", files(lockoutNamespace, lockoutCart, disablingRule("selector-behind-waypoint", scraped)), lintFile, exitOK, noLockout},
+		{"an accepted selector", files(lockoutNamespace, lockoutCart, disablingRule("selector-behind-waypoint", scraped)), lintFile, exitDenied, lockoutFinding},
 		{"a dry run", files(lockoutNamespace, lockoutCart, strings.Replace(defaultDeny, "metadata: {",
 			`metadata: {annotations: {istio.io/dry-run: "true"}, `, 1)), lintFile, exitDenied, noLockout},
 		{
@@ -96,6 +96,11 @@ func TestLintFindsLockoutOfSomePods(t *testing.T) {
 		{"such a Service with a policy", files(lockoutMesh, metrics, onFirstPort, forMetrics), lintFile, exitDenied, "on the target port 9090"},
 		{"only such a Service is open", files(lockoutNamespace, lockoutGateway, unprotected, metrics, scrapes), lintFile, exitDenied, "on the target port 8080"},
 		{"a DENY rule for the second port", files(twoPorts, cartPodsAllow(fromWaypoint, ""), closesAdmin), lintFile, exitDenied, noLockout},
+		{
+			"a DENY rule for the metrics port", files(lockoutMesh, allowRulesYAML("deny", cartSelector+", action: DENY",
+				podRuleYAML("notNamespaces: [monitoring]", `ports: ["9090"]`))),
+			lintFile, exitOK, noLockout,
+		},
 		{"a headless Service", files(headless, cartDeploymentYAML(""), cartPodsAllow("namespaces: [web]", "")), lintFile, exitOK, noLockout},
 		{"a sidecar", files(withSidecars, defaultDeny), lintFile, exitDenied, "the sidecar of Workload shop/cart"},
 		{"a sidecar that admits one method", files(withSidecars, cartPodsAllow(fromWaypoint, "methods: [POST]")), lintFile, exitOK, noLockout},
@@ -129,7 +134,7 @@ func TestLintReportsNoLockoutThatRestsOnDefaultTrustDomain(t *testing.T) {
 		},
 		{
 			"the hint names the stated domain", files(lockoutMesh, defaultDeny), lintFile + " --trust-domain corp.example",
-			exitDenied, "Add principal corp.example/ns/shop/sa/waypoint",
+			exitDenied, "admit corp.example/ns/shop/sa/waypoint",
 		},
 	})
 }

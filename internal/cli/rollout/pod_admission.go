@@ -5,6 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
@@ -20,6 +23,8 @@ type admission struct {
 	ports    int
 	closed   []string
 	identity string // of the waypoint, if a port is closed
+	// causes holds the DENY rules that close a port, or the zero value if no ALLOW rule matches.
+	causes []authz.Source
 }
 
 // findAdmission returns the admission of d. After an error, the result covers the
@@ -37,6 +42,7 @@ func findAdmission(set *manifest.Set, d istio.Object) (admission, error) {
 		for _, p := range slices.Concat(results.Results...) {
 			if isDenialByZtunnel(p) && p.WaypointIdentity != "" {
 				a.identity = p.WaypointIdentity
+				a.causes = append(a.causes, p.Verdict.Source)
 				addOnce(&a.closed, "%d", port.Number)
 			}
 		}
@@ -81,31 +87,30 @@ func (c *policyChecker) checkPodsAdmit(policies []kubeObject) {
 	}
 }
 
-// judgeAdmission rates whether the pods that p selects admit the waypoints of their
-// Services. e is the enforcement of p in set.
-func judgeAdmission(set *manifest.Set, p *istio.Policy, e istio.Enforcement) CheckResult {
+// judgeAdmission rates whether p makes pods deny the waypoint of one of their Services. e is
+// the enforcement of p in set.
+func judgeAdmission(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (istio.Pitfall, CheckResult) {
 	testsAddresses := slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
 		return len(manifest.TargetRefs(&p.Policy)) == 0 && addressFieldPattern().MatchString(encodeJSON(p.Spec))
 	})
-	isGuarded := map[string]bool{}
-	for _, by := range e.By {
-		isGuarded[by.Guards.Name] = true
+	isCause := func(rule authz.Source) bool {
+		isAllow := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_ALLOW
+		return (rule.IsZero() && isAllow) || (rule.Namespace == p.Namespace && rule.Name == p.Name)
 	}
+	var pitfall istio.Pitfall
 	worst := Passed
-	seen := map[istio.Object]bool{}
-	for _, w := range set.Workloads(p.Namespace) {
-		for _, s := range set.ServicesOf(w) {
-			if !isGuarded[w.Name] || s.Waypoint == nil || seen[s.Object] {
-				continue
-			}
-			seen[s.Object] = true
-			a, err := findAdmission(set, s.Object)
-			if result := a.result(testsAddresses); result == Failed {
-				return Failed
-			} else if result == Warning || err != nil {
-				worst = Warning
+	_, destinations := guardedDestinations(set, e)
+	for _, d := range destinations {
+		a, _ := findAdmission(set, d) //nolint:errcheck // The result covers the ports before the error.
+		if worst != Failed && slices.ContainsFunc(a.causes, isCause) {
+			worst = a.result(testsAddresses)
+			ports := strings.Join(a.closed, ", ")
+			pitfall = istio.Pitfall{
+				ID:   findingid.WaypointDenied,
+				Text: fmt.Sprintf("The pods of %s deny the waypoint %s for port %s.", d, waypointOf(set, d), ports),
+				Fix:  "Admit the principal " + a.identity + " in the policies that select these pods.",
 			}
 		}
 	}
-	return worst
+	return pitfall, worst
 }

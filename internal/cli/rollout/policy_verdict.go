@@ -18,6 +18,16 @@ type PolicyVerdict struct {
 	Warnings []istio.Pitfall
 }
 
+func (v *PolicyVerdict) add(pitfall istio.Pitfall, result CheckResult) {
+	switch result {
+	case Failed:
+		v.Failures = append(v.Failures, pitfall)
+	case Warning:
+		v.Warnings = append(v.Warnings, pitfall)
+	case Passed:
+	}
+}
+
 // JudgePolicy rates the pitfalls in e, the enforcement of p in set, as [Status]
 // does. It needs no cluster. It returns an error if it could not determine the
 // effect of a pitfall.
@@ -27,22 +37,11 @@ func JudgePolicy(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (Polic
 	if err != nil {
 		return v, err
 	}
-	isAdmissionChecked := false
 	for _, pitfall := range e.Traps {
-		result := pitfallResult(pitfall.ID, isEnforced(e), false)
-		if pitfall.ID == findingid.WaypointDenied && !isAdmissionChecked {
-			isAdmissionChecked = true
-			result = judgeAdmission(set, p, e)
-		}
 		pitfall.Fix = pitfallHint(&pitfall)
-		switch result {
-		case Failed:
-			v.Failures = append(v.Failures, pitfall)
-		case Warning:
-			v.Warnings = append(v.Warnings, pitfall)
-		case Passed:
-		}
+		v.add(pitfall, pitfallResult(pitfall.ID, isEnforced(e), false))
 	}
+	v.add(judgeAdmission(set, p, e))
 	if hidden != nil {
 		v.Failures = append(v.Failures, *hidden)
 	}
