@@ -73,7 +73,7 @@ envoy_server_uptime{} 42
 	if v, ok := s.Lookup("server.uptime"); !ok || v != 42 {
 		t.Errorf(`Lookup("server.uptime") = %d, %v, want 42, true`, v, ok)
 	}
-	s.Remove("cluster_name", "xds-grpc")
+	s.RemoveFunc("cluster_name", func(name string) bool { return name == "xds-grpc" })
 	if _, ok := s.Lookup("cluster.xds-grpc.upstream_cx_active"); ok {
 		t.Error("a removed stat is still shown")
 	}
