@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -19,10 +21,10 @@ func (l *linter) isHarmless(p *lintedPolicy, t istio.Pitfall) bool {
 		allMatch(p.expandedRules, func(r dnf.ExpandedRule) bool { return !isForClientsOf(&r, hops) })
 	switch t.ID {
 	case findingid.SeesWaypointIdentity:
-		return isForOtherPorts || p.lockout != nil
+		return isForOtherPorts || p.lockout != nil || l.deniesOnlyBypass(p)
 	case findingid.SelectorBehindWaypoint, findingid.NamespaceWideNotAtWaypoint:
 		if !p.isAllow() {
-			return isForOtherPorts
+			return isForOtherPorts || l.deniesOnlyBypass(p)
 		}
 		missesClients := slices.ContainsFunc(p.expandedRules, func(r dnf.ExpandedRule) bool {
 			return !l.admitsOnlyGateways(p, &r) && isForClientsOf(&r, hops)
@@ -36,16 +38,38 @@ func (l *linter) isHarmless(p *lintedPolicy, t istio.Pitfall) bool {
 	return false
 }
 
+// deniesOnlyBypass reports whether p is a DENY policy whose rules all exempt a waypoint by
+// name. That is how Istio's documentation makes a waypoint mandatory.
+func (l *linter) deniesOnlyBypass(p *lintedPolicy) bool {
+	return p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_DENY && len(p.expandedRules) > 0 &&
+		allMatch(p.expandedRules, func(r dnf.ExpandedRule) bool {
+			return slices.ContainsFunc(r.Constraints, func(c dnf.Constraint) bool {
+				return slices.ContainsFunc(c.NotValues, func(v string) bool {
+					_, isWaypoint := proxypath.WaypointWithIdentity(l.manifests, l.principalIn(p, &c, v))
+					return isWaypoint
+				})
+			})
+		})
+}
+
+// principalIn returns the principal that the value v of c names, or "" if c is about
+// something else.
+func (l *linter) principalIn(p *lintedPolicy, c *dnf.Constraint, v string) string {
+	switch canonicalFieldName(c) {
+	case "principals":
+		return v
+	case "serviceAccounts":
+		return l.manifests.Principal(serviceAccountNamespace(v, p.Namespace), path.Base(v))
+	}
+	return ""
+}
+
 // admitsOnlyGateways reports whether the rule r of p names only waypoints and the Gateways
 // of the input as clients.
 func (l *linter) admitsOnlyGateways(p *lintedPolicy, r *dnf.ExpandedRule) bool {
 	return slices.ContainsFunc(r.Constraints, func(c dnf.Constraint) bool {
-		field := canonicalFieldName(&c)
-		namesAccounts := (field == "principals" || field == "serviceAccounts") && len(c.Values) > 0
-		return namesAccounts && allMatch(c.Values, func(v string) bool {
-			if field == "serviceAccounts" {
-				v = l.manifests.Principal(serviceAccountNamespace(v, p.Namespace), path.Base(v))
-			}
+		return len(c.Values) > 0 && allMatch(c.Values, func(v string) bool {
+			v = l.principalIn(p, &c, v)
 			w, isWaypoint := proxypath.WaypointWithIdentity(l.manifests, v)
 			hasAccount := func(g *istio.Gateway) bool { return manifest.GatewayAccount(g) == path.Base(v) }
 			return isWaypoint || slices.ContainsFunc(l.manifests.Gateways(w.Namespace), hasAccount)
