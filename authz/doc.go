@@ -37,9 +37,9 @@
 //
 // # Guarantees
 //
-// This package and its subpackages, except authz/x, stay compatible. That
-// includes the JSON form of explanations, but not their wording. Fields and
-// clause types may be added, so use field names in struct literals, and handle
+// What the manual and the examples show keeps working; see
+// docs/reference/compatibility.md. The wording of explanations can change. Fields
+// and clause types may be added, so use field names in struct literals, and handle
 // an unknown [Clause] in type switches.
 //
 // Once configured, a [PolicySet], a [Chain] and all returned values are safe

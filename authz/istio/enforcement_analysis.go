@@ -87,6 +87,10 @@ func (an *analyzer) isAllowPolicy() bool {
 	return an.action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
+func (an *analyzer) isDenyPolicy() bool {
+	return an.action() == securityv1beta1.AuthorizationPolicy_DENY
+}
+
 // isDryRun reports whether the policy is annotated as a dry run.
 func (an *analyzer) isDryRun() bool {
 	dry, _ := strconv.ParseBool(an.policy.Annotations[DryRun]) // an invalid value means false

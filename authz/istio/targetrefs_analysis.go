@@ -3,6 +3,7 @@ package istio
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	typev1beta1 "istio.io/api/type/v1beta1"
@@ -232,7 +233,17 @@ func (an *analyzer) checkBypass(s *Service, g *Gateway) {
 	if !an.allowsWaypointBypass(s) {
 		return
 	}
-	t := an.newPitfall(pitfallWaypointBypass, "", s.Object, an.mesh.principal(g))
+	// Another Service can lead another waypoint to the same pods.
+	principals := []string{an.mesh.principal(g)}
+	for _, w := range an.mesh.workloadsOfService(s) {
+		for _, other := range an.mesh.servicesByWorkload[w] {
+			if waypoint := an.mesh.waypointOfService(other); waypoint != nil {
+				principals = append(principals, an.mesh.principal(waypoint))
+			}
+		}
+	}
+	slices.Sort(principals)
+	t := an.newPitfall(pitfallWaypointBypass, "", s.Object, strings.Join(slices.Compact(principals), ", "))
 	t.Service = s.Object
 	an.addPitfall(t)
 }

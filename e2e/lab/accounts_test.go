@@ -177,7 +177,7 @@ func (a *accountTest) secondService() {
 }
 
 // gatewayMadeByHand has a waypoint for one Service that merely has the name of an
-// account's. A Gateway of an earlier release looks the same.
+// account's.
 func (a *accountTest) gatewayMadeByHand() {
 	const pod = "k get pods -l gateway.networking.k8s.io/gateway-name=cart-waypoint -o name"
 	const restart = "waypoint by-name/cart-waypoint will restart"

@@ -2,9 +2,9 @@
 // configuration. They decide whether istiod gets a NACK, and whether preflight
 // blocks a switch.
 //
-// Telemetry and filters return their warnings as text, in stable APIs. A producer
-// therefore builds its warning from one of these constants, and a consumer looks
-// only for them. They can be reworded, because both are in the same program. The
+// Telemetry and filters return their warnings as text. A producer therefore builds
+// its warning from one of these constants, and a consumer looks only for them.
+// They can be reworded, because both are in the same program. The
 // exceptions are [IsUnsupported] and [AreUnsupported], which many messages spell out.
 package configwarning
 

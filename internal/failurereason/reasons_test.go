@@ -10,7 +10,6 @@ func TestReasonsAreRecognized(t *testing.T) {
 		"more than one empty line before the request",
 		"control character in a header value",
 		"control character in a chunk extension",
-		"a control character in a chunk extension",
 		"multiple Host headers",
 		"Host header is not a valid host[:port]",
 		"the request URI's authority is not host[:port]",

@@ -1,5 +1,5 @@
 // Package memo lets package guard keep what it has learned about a policy set
-// with that set, without adding to the stable API of package authz.
+// with that set, without adding to the API of package authz.
 package memo
 
 import (

@@ -1,6 +1,6 @@
 // Package tie passes the rules that are as close to matching as the closest
 // rule from package authz to package reasontext. They depend on the details of
-// the ranking, so they are not part of the stable API of authz.
+// the ranking, so they are not part of the API of authz.
 package tie
 
 // Rules lists the rules that are tied with the closest rule. A struct that

@@ -13,8 +13,8 @@ import (
 // prefix of another.
 //
 // It only sets the severity of what the prover confirms. An evident overlap fails
-// the check, and any other is a note. Do not make more overlaps evident, because
-// that would fail pipelines that pass with an earlier release.
+// the check. Any other is a note, because a rule that only a solver finds redundant
+// may still help a reader.
 
 func valuesOf(r *dnf.ExpandedRule, t *dnf.Constraint) valueList {
 	return valueList{t, r.Policy().Namespace, t.Values}

@@ -65,7 +65,10 @@ func (l *linter) checkLockouts(
 		// Pods may keep one of several ports closed on purpose. A port that is open to
 		// every client does not show that their ALLOW policies provide for the waypoint.
 		others := open[podsKey(hop)]
-		mayBeIntended := (len(others) > 0 && !rule.IsZero()) || slices.ContainsFunc(others, l.deniesOtherClients)
+		mayBeIntended := slices.ContainsFunc(others, l.deniesOtherClients)
+		if !rule.IsZero() { // a waypoint for pod IPs has no port that could be open
+			mayBeIntended = slices.ContainsFunc(others, func(other proxypath.Hop) bool { return other.Waypoint.Port != 0 })
+		}
 		if !mayBeIntended || l.isPortMeantToBeOpen(hop, rule, isClosed) {
 			l.recordLockout(hop, rule)
 		}
@@ -103,11 +106,12 @@ func (l *linter) recordLockout(hop proxypath.Hop, rule authz.Source) {
 	if hop.Pods.Port != 0 {
 		client += fmt.Sprintf(" on the target port %d", hop.Pods.Port)
 	}
+	const restrictFirst = "First restrict the clients in a policy with targetRefs, which the waypoint enforces."
 	t := istio.Pitfall{
 		ID:    findingid.WaypointDenied,
 		Field: "rules",
 		Text:  fmt.Sprintf("For traffic through %s, %s sees the waypoint as the client, and denies %s.", waypoint, hop.Pods, client),
-		Fix:   "First restrict the clients in a policy with targetRefs, which the waypoint enforces. Then let the pods admit " + client + ".",
+		Fix:   restrictFirst + " Then let the pods admit " + client + ".",
 	}
 	if !hasNamespace {
 		t.Text += " The Namespace is not in the input, so this assumes that the pods are in the mesh and behind that waypoint."
@@ -117,6 +121,7 @@ func (l *linter) recordLockout(hop proxypath.Hop, rule authz.Source) {
 	}
 	if !rule.IsZero() {
 		t.Field = fmt.Sprintf("rules[%d]", rule.Rule)
+		t.Fix = restrictFirst + " Then exempt " + client + " from this rule, for example with notPrincipals."
 	}
 	for _, p := range l.policiesAtPods(hop) {
 		isCause := (rule.IsZero() && p.isAllow() && !p.dryRun) || (p.Namespace == rule.Namespace && p.Name == rule.Name)

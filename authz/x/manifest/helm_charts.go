@@ -120,19 +120,28 @@ func unpackChart(r io.Reader) []byte {
 // readFileWithinLimit returns the content of a regular file as UTF-8, or that of a
 // packaged chart. It returns nil if the file cannot be read or exceeds MaxInputBytes.
 func readFileWithinLimit(path string) []byte {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > MaxInputBytes {
+	data := readRegularFile(path)
+	if data == nil {
 		return nil
 	}
-	data, err := os.ReadFile(path)
 	if isPackagedChart(path) {
 		if archive, err := gzip.NewReader(bytes.NewReader(data)); err == nil {
 			return unpackChart(archive)
 		}
 	}
+	data, _ = DecodeText(data) //nolint:errcheck // The result is nil, unless it is still text.
+	return data
+}
+
+// readRegularFile returns nil if the file cannot be read or exceeds MaxInputBytes.
+func readRegularFile(path string) []byte {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > MaxInputBytes {
+		return nil
+	}
+	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil
 	}
-	data, _ = DecodeText(data) //nolint:errcheck // The result is nil.
 	return data
 }
 

@@ -2,9 +2,13 @@ package manifest
 
 import (
 	"encoding/binary"
+	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestReadTextEncodings verifies that the encodings and line endings used on
@@ -69,5 +73,41 @@ func TestYAMLErrorsNameCopyPastedCharacters(t *testing.T) {
 		if err == nil || !strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("Read(%q) error =\n%v, want %s", c.text, err, c.want)
 		}
+	}
+}
+
+func TestUndecodableFileIsRejectedWithCause(t *testing.T) {
+	const text = "{apiVersion: v1, kind: Namespace, metadata: {name: a}}\n---\n" +
+		"{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p, namespace: a}, spec: {}}\n"
+	widened := func(text string, zeros int) string {
+		return strings.Join(strings.Split(text, ""), strings.Repeat("\x00", zeros)) + strings.Repeat("\x00", zeros)
+	}
+	for _, c := range []struct{ file, data, want string }{
+		{"p.yaml", widened(text, 1), "save the file as UTF-8"},
+		{"p.yaml", "\xff\xfe\x00\x00" + widened(text, 3), "save the file as UTF-8"},
+		{"p.yaml", strings.ReplaceAll(text, "\n", "\r"), "a line ends with CR alone"},
+		{"p.yaml", strings.Replace(text, "\n", "\r", 2), "a line ends with CR alone"},
+		{"kustomization.yaml", widened("namespace: b\n", 1), "save the file as UTF-8"},
+	} {
+		dir := t.TempDir()
+		testutil.WriteFile(t, filepath.Join(dir, "other.yaml"), strings.ReplaceAll(text, "name: p", "name: other"))
+		testutil.WriteFile(t, filepath.Join(dir, c.file), c.data)
+		set, err := Load([]string{dir}, Options{SkipUnreadable: true})
+		report := fmt.Sprint(err)
+		if err == nil {
+			report = fmt.Sprint(set.SkippedInputs)
+		}
+		if !strings.Contains(report, c.want) {
+			t.Errorf("Load() of %s with %q reports %s, want %q", c.file, c.data, report, c.want)
+		}
+	}
+}
+
+func TestMissingPathIsReportedBeforeAnyWalk(t *testing.T) {
+	dir := t.TempDir()
+	testutil.WriteFile(t, filepath.Join(dir, "broken.yaml"), "kind: [")
+	_, err := Load([]string{dir, "GET"}, Options{})
+	if got := fmt.Sprint(err); !strings.Contains(got, "GET") || strings.Contains(got, "broken.yaml") {
+		t.Errorf("Load() = %v, want only an error for GET", err)
 	}
 }

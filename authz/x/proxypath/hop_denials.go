@@ -38,7 +38,9 @@ func (e *Evaluator) DeniesHop(hop Hop, anyTrustDomain bool) (rule authz.Source, 
 	}
 	rule, ok = e.deniesAll(*hop.Pods, id.URI())
 	mayHaveMoreLabels := hop.Pods.Target.Workload.Name == ""
-	if ok && rule.IsZero() && mayHaveMoreLabels {
+	// If the port is unknown, a DENY rule may close only the ports that an ALLOW rule opens.
+	needsAllowRules := rule.IsZero() || hop.Pods.Port == 0
+	if ok && needsAllowRules && mayHaveMoreLabels {
 		ok = e.deniesWithAnyLabels(*hop.Pods, id.URI())
 	}
 	return rule, ok

@@ -102,6 +102,8 @@ func (m *generatedMesh) addPodPolicies(r *rand.Rand, waypoint string) {
 		m.rest += allowRulesYAML("metrics", oneOf(r, cartSelector, cartSelector, "action: ALLOW"), podRuleYAML(scraper, metrics))
 	}
 
+	m.addPodDenyPolicy(r, waypoint, principal)
+
 	attachment := oneOf(r, cartSelector, cartSelector, "selector: {matchLabels: {tier: back}}", "action: ALLOW")
 	admit := func(rule string) string { return allowRulesYAML("pods", attachment, rule) }
 	switch r.IntN(8) {
@@ -123,6 +125,36 @@ func (m *generatedMesh) addPodPolicies(r *rand.Rand, waypoint string) {
 			admit(podRuleYAML("namespaces: [shop, web]", "")),
 			allowRulesYAML("pods", cartSelector+", action: DENY", podRuleYAML("notNamespaces: [web]", "")),
 		)
+	}
+}
+
+// addPodDenyPolicy adds a DENY policy for the metrics port, the one that Istio recommends
+// to make the waypoint mandatory, one that closes the application's port, or none.
+func (m *generatedMesh) addPodDenyPolicy(r *rand.Rand, waypoint, principal string) {
+	deny := func(rules ...string) string {
+		selector := cartSelector + ", "
+		if hasNeighbor := strings.Contains(m.rest, "app: db"); !hasNeighbor {
+			selector = oneOf(r, selector, "")
+		}
+		return allowRulesYAML("deny", selector+"action: DENY", rules...)
+	}
+	metrics := podRuleYAML(oneOf(r, "notNamespaces: [monitoring]", "namespaces: [shop, infra]"), `ports: ["9090"]`)
+	mandatory := oneOf(r,
+		podRuleYAML("notPrincipals: ["+principal+"]", ""),
+		podRuleYAML("notPrincipals: ["+principal+"]", `ports: ["8080"]`),
+		podRuleYAML("notPrincipals: ["+principal+", cluster.local/ns/monitoring/sa/prometheus]", ""),
+		podRuleYAML("notServiceAccounts: ["+waypoint+"]", ""),
+		"{when: [{key: source.principal, notValues: ["+principal+"]}]}",
+	)
+	switch r.IntN(8) {
+	case 0, 1:
+		m.rest += deny(mandatory)
+	case 2:
+		m.rest += deny(podRuleYAML("notNamespaces: [monitoring]", `ports: ["8080"]`))
+	case 3:
+		// A waypoint for pod IPs hides the scraper too.
+		m.namesOtherClients = m.hasWaypointForPods
+		m.rest += oneOf(r, deny(metrics), deny(mandatory, metrics))
 	}
 }
 

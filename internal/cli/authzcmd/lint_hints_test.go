@@ -67,6 +67,7 @@ func requireHint(t *testing.T, file, rule string, phrases ...string) {
 // new hint needs a new edit. The hints of waypoint-denied, gateways-too,
 // deny-covers-allow and l7-on-tcp-port, and those of l7-at-ztunnel for a rule that
 // denies too much, report needless denials, and are meant to allow requests.
+// No edit may deny the requests that the policies are meant for.
 func TestHintsDoNotWidenAccess(t *testing.T) {
 	t.Parallel()
 	policy := hintPolicy
@@ -87,12 +88,16 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 		kept       string // objects that the edit leaves alone
 		removed    string
 		added      string
+		// served holds the flags of check for a request that the edit must still allow.
+		// The default is a GET of /cart/1 by the client of hintMesh.
+		served string
 	}{
 		{
-			rule:  "jwt-optional",
-			hint:  `add a DENY policy for the same target and its HTTP ports with notRequestPrincipals: ["*"]`,
-			kept:  login,
-			added: addedDeny(`{from: [{source: {notRequestPrincipals: ["*"]}}], to: [{operation: {ports: ["80"]}}]}`),
+			rule:   "jwt-optional",
+			hint:   `add a DENY policy for the same target and its HTTP ports with notRequestPrincipals: ["*"]`,
+			kept:   login,
+			served: `--jwt {"iss":"https://login.example","sub":"ann"}`,
+			added:  addedDeny(`{from: [{source: {notRequestPrincipals: ["*"]}}], to: [{operation: {ports: ["80"]}}]}`),
 		},
 		{
 			rule:  "path-bypass",
@@ -107,10 +112,11 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 			added:   allow(`{to: [{operation: {methods: [GET], notPaths: [/api/admin], paths: [/api/*]}}]}`),
 		},
 		{
-			rule:  "header-bypass",
-			hint:  "add a DENY rule for the HTTP ports whose notValues lists the permitted values",
-			kept:  deny(`{when: [{key: "request.headers[x-role]", values: [guest]}]}`),
-			added: addedDeny(`{to: [{operation: {ports: ["80"]}}], when: [{key: "request.headers[x-role]", notValues: [staff]}]}`),
+			rule:   "header-bypass",
+			hint:   "add a DENY rule for the HTTP ports whose notValues lists the permitted values",
+			kept:   deny(`{when: [{key: "request.headers[x-role]", values: [guest]}]}`),
+			added:  addedDeny(`{to: [{operation: {ports: ["80"]}}], when: [{key: "request.headers[x-role]", notValues: [staff]}]}`),
+			served: "--header x-role:staff",
 		},
 		{
 			rule:    "only-exceptions",
@@ -137,34 +143,40 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 			added:   allow(`{from: [{source: {remoteIpBlocks: [10.0.0.0/8], principals: [cluster.local/ns/edge/sa/gateway]}}]}`),
 		},
 		{
-			rule:  "forwarded-address",
-			hint:  "with a DENY rule whose notPrincipals lists its identity",
-			kept:  deny(`{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}`),
-			added: addedDeny(`{from: [{source: {notPrincipals: [cluster.local/ns/edge/sa/gateway]}}]}`),
+			rule: "forwarded-address",
+			hint: "with a DENY rule whose notPrincipals lists its identity",
+			kept: deny(`{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}`) +
+				policy("edge", service+"rules: [{from: [{source: {namespaces: [edge]}}]}]"),
+			served: "--source edge/gateway --header x-forwarded-for:192.0.2.1 --source-ip 192.0.2.2",
+			added:  addedDeny(`{from: [{source: {notPrincipals: [cluster.local/ns/edge/sa/gateway]}}]}`),
 		},
 		{
-			rule:  "ip-at-waypoint",
-			hint:  "a rule that matches the same clients by",
-			kept:  deny(`{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}`),
-			added: addedDeny(`{from: [{source: {namespaces: [web]}}]}`),
+			rule:   "ip-at-waypoint",
+			hint:   "a rule that matches the same clients by",
+			kept:   deny(`{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}`) + policy("dev", service+fromDev),
+			served: "--source dev/a --source-ip 192.0.2.1",
+			added:  addedDeny(`{from: [{source: {namespaces: [web]}}]}`),
 		},
 		{
-			rule:  "selector-behind-waypoint",
-			hint:  "add a DENY policy with targetRefs to the Service, or an ALLOW policy if none applies there yet. Keep a selector policy",
-			kept:  policy("p", pods+"rules: [{from: [{source: {namespaces: [shop, dev]}}]}]"),
-			added: addedDeny(`{from: [{source: {notNamespaces: [shop, dev]}}]}`),
+			rule:   "selector-behind-waypoint",
+			hint:   "add a DENY policy with targetRefs to the Service, or an ALLOW policy if none applies there yet. Keep a selector policy",
+			kept:   policy("p", pods+"rules: [{from: [{source: {namespaces: [shop, dev]}}]}]") + policy("dev", service+fromDev),
+			served: "--source dev/a",
+			added:  addedDeny(`{from: [{source: {notNamespaces: [shop, dev]}}]}`),
 		},
 		{
-			rule:  "namespace-wide-not-at-waypoint",
-			hint:  "add a DENY policy with targetRefs, or an ALLOW policy if none applies there yet",
-			kept:  policy("p", "rules: [{from: [{source: {namespaces: [shop, dev]}}]}]"),
-			added: addedDeny(`{from: [{source: {notNamespaces: [shop, dev]}}]}`),
+			rule:   "namespace-wide-not-at-waypoint",
+			hint:   "add a DENY policy with targetRefs, or an ALLOW policy if none applies there yet",
+			kept:   policy("p", "rules: [{from: [{source: {namespaces: [shop, dev]}}]}]") + policy("dev", service+fromDev),
+			served: "--source dev/a",
+			added:  addedDeny(`{from: [{source: {notNamespaces: [shop, dev]}}]}`),
 		},
 		{
-			rule:  "sees-waypoint-identity",
-			hint:  "Copy the rule to a policy that targets the Service",
-			kept:  policy("p", pods+"action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]"),
-			added: addedDeny(`{from: [{source: {namespaces: [web]}}]}`),
+			rule:   "sees-waypoint-identity",
+			hint:   "Copy the rule to a policy that targets the Service",
+			kept:   policy("p", pods+"action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]") + policy("dev", service+fromDev),
+			served: "--source dev/a",
+			added:  addedDeny(`{from: [{source: {namespaces: [web]}}]}`),
 		},
 		{
 			rule:    "l7-at-ztunnel",
@@ -173,15 +185,29 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 			added:   policy("p", pods+"action: DENY, "+fromDev) + addedDeny(`{to: [{operation: {methods: [POST]}}]}`),
 		},
 		{
+			rule:    "l7-at-ztunnel",
+			hint:    "Keep the conditions that name a waypoint in a policy for the pods, and leave them out of the one with targetRefs",
+			removed: policy("p", pods+"action: DENY, rules: [{from: [{source: {notPrincipals: ["+waypoint+"]}}], to: [{operation: {methods: [POST]}}]}]"),
+			added:   policy("p", pods+"action: DENY, rules: [{from: [{source: {notPrincipals: ["+waypoint+"]}}]}]"),
+		},
+		{
 			rule:  "action-at-ztunnel",
 			hint:  "Copy the policy to one with targetRefs to the Service",
-			kept:  policy("p", pods+"action: CUSTOM, provider: {name: opa}, rules: [{}]"),
-			added: policy("added", service+"action: CUSTOM, provider: {name: opa}, rules: [{}]"),
+			kept:  policy("p", pods+"action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {methods: [POST]}}]}]"),
+			added: policy("added", service+"action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {methods: [POST]}}]}]"),
 		},
 		{
 			rule:  "around-waypoint",
 			hint:  "If no ALLOW policy applies to these pods, add one",
 			added: policy("added", pods+"rules: [{from: [{source: {principals: ["+waypoint+"]}}]}]"),
+		},
+		{
+			rule: "around-waypoint",
+			hint: "principals: [cluster.local/ns/shop/sa/second, " + waypoint + "]",
+			kept: gatewayYAML("second", "istio-waypoint", "") +
+				objectYAML("v1", "Service", "basket", "istio.io/use-waypoint: second", "selector: {app: cart}, ports: [{name: http, port: 80}]"),
+			added:  policy("added", pods+"rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/second, "+waypoint+"]}}]}]"),
+			served: "--for Service/shop/basket",
 		},
 		{
 			rule:    "around-waypoint",
@@ -205,6 +231,11 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 				if strings.Contains(line, " -> ") && !strings.HasPrefix(strings.TrimSpace(line), "ALLOWED -> ") {
 					t.Errorf("the edit changes more than allowed requests: %s", line)
 				}
+			}
+
+			check := []string{"check", "-f", after, "--for", "Service/shop/cart", "--source", "web/front", "--path", "/cart/1"}
+			if out, code := runForStdout(t, append(check, strings.Fields(c.served)...)...); code != exitOK {
+				t.Errorf("after the edit, check exits with %d for an intended request:\n%s", code, out)
 			}
 		})
 	}

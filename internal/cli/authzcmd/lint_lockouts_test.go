@@ -138,3 +138,53 @@ func TestLintReportsNoLockoutThatRestsOnDefaultTrustDomain(t *testing.T) {
 		},
 	})
 }
+
+func TestMandatoryWaypointIsNoMistake(t *testing.T) {
+	const waypoint = "cluster.local/ns/shop/sa/waypoint"
+	shared := gatewayYAML("infra/shared", "istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE, "+
+		"allowedRoutes: {namespaces: {from: All}}}]", "") + lockoutCart +
+		shopNamespaceYAML(ambientLabel+", istio.io/use-waypoint: shared, istio.io/use-waypoint-namespace: infra")
+	var cases []commandCase
+	add := func(mesh, rule string, isMistake bool) {
+		for _, attachment := range []string{cartSelector + ", action: DENY", "action: DENY"} {
+			files := filesFromManifests(mesh, allowRulesYAML("deny", attachment, rule))
+			code, want := exitOK, "!Copy the rule"
+			if isMistake {
+				code, want = exitDenied, "Copy the rule"
+			}
+			explain := "explain -f m.yaml --for Service/shop/cart --source " + frontPrincipal
+			cases = append(cases,
+				commandCase{"lint " + rule, files, lintFile, code, want},
+				commandCase{"explain " + rule, files, explain, exitOK, want})
+		}
+	}
+	for _, source := range []string{
+		"notPrincipals: [" + waypoint + "]",
+		"notPrincipals: [" + waypoint + ", cluster.local/ns/monitoring/sa/prometheus]",
+		`notPrincipals: ["*/ns/shop/sa/waypoint"]`,
+		"notServiceAccounts: [waypoint]",
+	} {
+		add(lockoutMesh, podRuleYAML(source, ""), false)
+	}
+	add(lockoutMesh, podRuleYAML("notPrincipals: ["+waypoint+"]", `ports: ["8080"]`), false)
+	add(lockoutMesh, "{when: [{key: source.principal, notValues: ["+waypoint+"]}]}", false)
+	add(lockoutMesh, podRuleYAML("notNamespaces: [monitoring]", `ports: ["9090"]`), false)
+	add(shared, podRuleYAML("notNamespaces: [infra]", ""), false)
+	add(shared, podRuleYAML(`notPrincipals: ["cluster.local/ns/infra/*"]`, ""), false)
+
+	add(lockoutMesh, podRuleYAML("notNamespaces: [shop]", ""), true)
+	add(lockoutMesh, podRuleYAML("namespaces: [dev]", ""), true)
+	runCommandCases(t, cases)
+}
+
+func TestExplainReportsOnlyRealLockouts(t *testing.T) {
+	const explain = "explain -f m.yaml --for Service/shop/cart --source " + frontPrincipal
+	denyPort := func(port string) map[string]string {
+		rule := podRuleYAML("notNamespaces: [monitoring]", `ports: ["`+port+`"]`)
+		return filesFromManifests(lockoutMesh, allowRulesYAML("deny", cartSelector+", action: DENY", rule))
+	}
+	runCommandCases(t, []commandCase{
+		{"the metrics port", denyPort("9090"), explain, exitOK, "!sees the waypoint"},
+		{"the application's port", denyPort("8080"), explain, exitDenied, "sees the waypoint as the client, and denies"},
+	})
+}

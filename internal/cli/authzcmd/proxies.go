@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/plural"
 )
@@ -47,14 +48,12 @@ type policyMisconfiguration struct {
 // findEnforcers returns, for each policy in the input, the proxies that enforce
 // it.
 func (ac *proxyAuthzConfig) findEnforcers() []policyEnforcementReport {
-	mesh := ac.manifests.Mesh
-	mesh.Policies = ac.manifests.IstioPolicies()
+	version := ac.manifests.Mesh.Version
 	if ac.target != nil {
-		mesh.Version = ac.target.Version
+		version = ac.target.Version
 	}
-	enforcementOf := mesh.Enforcements()
 	var out []policyEnforcementReport
-	for i := range ac.manifests.Policies {
+	for i, e := range lint.Enforcements(ac.manifests, version) {
 		p := &ac.manifests.Policies[i]
 		place := p.FieldLocation("")
 		one := policyEnforcementReport{
@@ -64,7 +63,6 @@ func (ac *proxyAuthzConfig) findEnforcers() []policyEnforcementReport {
 			Line:             place.Line,
 			EnforcingProxies: []enforcingProxy{},
 		}
-		e := enforcementOf(&p.Policy)
 		for _, by := range e.By[:min(len(e.By), maxListedEnforcingProxies)] {
 			one.EnforcingProxies = append(one.EnforcingProxies,
 				enforcingProxy{by.Enforcer.String(), by.Name.String(), by.Guards.String(), by.L7})

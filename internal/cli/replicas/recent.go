@@ -18,7 +18,7 @@ import (
 func FetchRecent(ctx context.Context, base string, query url.Values) (*admin.RecentResponse, error) {
 	body, err := Fetch(ctx, base+"/recent?"+query.Encode())
 	if IsNotFound(err) {
-		return nil, errors.New("the proxy does not keep recent requests; it is Envoy, an older gowaypoint or another program")
+		return nil, errors.New("the proxy does not keep recent requests; it is Envoy or another program")
 	} else if err != nil {
 		return nil, err
 	}

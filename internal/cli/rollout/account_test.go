@@ -207,7 +207,7 @@ func TestLaterChanges(t *testing.T) {
 			s.do("label Namespace /shop istio.io/use-waypoint-")
 		}
 		s.do("quietly apply %s 100 %s a/ours", s.gateway, s.trafficType)
-		if s.gateway == "cart-waypoint" && s.random.IntN(2) == 0 { // as an earlier release made it
+		if s.gateway == "cart-waypoint" && s.random.IntN(2) == 0 { // as if it were made by hand
 			s.do("annotate Gateway shop/cart-waypoint %s-", accountsAnnotation)
 		}
 		if s.random.IntN(3) > 0 {

@@ -1,11 +1,8 @@
 package lint
 
 import (
-	"path"
 	"slices"
 	"strconv"
-
-	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
@@ -14,67 +11,56 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
-// isHarmless reports whether the pitfall t of p is part of a correct setup.
-func (l *linter) isHarmless(p *lintedPolicy, t istio.Pitfall) bool {
+// Package istio sees one policy at a time, and does not know the pods' ports. This file
+// completes its pitfalls with what only the hops from the waypoints to the pods show.
+
+// Enforcements returns where each policy of set is enforced by the given release of Istio,
+// with the pitfalls that [Check] reports about waypoints. The result is in the order of
+// set.Policies.
+func Enforcements(set *manifest.Set, version istio.Version) []istio.Enforcement {
+	l := newLinter(set, version, Options{})
+	l.checkWaypointHops()
+	var all []istio.Enforcement
+	for _, p := range l.policies {
+		e := l.enforcementOf(p)
+		e.Traps = slices.DeleteFunc(e.Traps, func(t istio.Pitfall) bool { return !l.affectsTraffic(p, &e, t) })
+		all = append(all, e)
+	}
+	return all
+}
+
+// enforcementOf returns the enforcement of p, with its lockout as one of the pitfalls.
+func (l *linter) enforcementOf(p *lintedPolicy) istio.Enforcement {
+	e := l.findPolicyEnforcers(&p.Policy.Policy)
+	if p.lockout != nil {
+		e.Traps = slices.Insert(e.Traps, 0, *p.lockout)
+	}
+	return e
+}
+
+// affectsTraffic reports whether the pitfall t, from the enforcement e of p, has an effect
+// on the hops that it is about.
+func (l *linter) affectsTraffic(p *lintedPolicy, e *istio.Enforcement, t istio.Pitfall) bool {
 	hops := p.hopsByWaypoint[t.Waypoint]
-	isForOtherPorts := len(hops) > 0 && len(p.expandedRules) > 0 &&
-		allMatch(p.expandedRules, func(r dnf.ExpandedRule) bool { return !isForClientsOf(&r, hops) })
+	missesClients := func(r dnf.ExpandedRule) bool {
+		_, isForGateways := slices.BinarySearch(e.GatewayRules, r.RuleIndex)
+		return !isForGateways && (len(hops) == 0 || isForClientsOf(&r, hops))
+	}
 	switch t.ID {
 	case findingid.SeesWaypointIdentity:
-		return isForOtherPorts || p.lockout != nil || l.deniesOnlyBypass(p)
+		return p.lockout == nil && slices.ContainsFunc(p.expandedRules, missesClients)
 	case findingid.SelectorBehindWaypoint, findingid.NamespaceWideNotAtWaypoint:
-		if !p.isAllow() {
-			return isForOtherPorts || l.deniesOnlyBypass(p)
+		hasNoRules := len(p.expandedRules) == 0
+		if slices.ContainsFunc(p.expandedRules, missesClients) || (hasNoRules && !p.isAllow()) {
+			return true
 		}
-		missesClients := slices.ContainsFunc(p.expandedRules, func(r dnf.ExpandedRule) bool {
-			return !l.admitsOnlyGateways(p, &r) && isForClientsOf(&r, hops)
-		})
-		isDefaultDeny := len(p.expandedRules) == 0 || t.ID == findingid.NamespaceWideNotAtWaypoint
-		return !missesClients && (!isDefaultDeny || l.isWaypointClosed(hops, p.dryRun))
+		isDefaultDeny := p.isAllow() && (hasNoRules || t.ID == findingid.NamespaceWideNotAtWaypoint)
+		return isDefaultDeny && !l.isWaypointClosed(hops, p.dryRun)
 	case findingid.AroundWaypoint:
 		hops = l.hopsByDestination[t.Service]
-		return len(hops) > 0 && allMatch(hops, l.deniesOtherClients)
+		return len(hops) == 0 || !allMatch(hops, l.deniesOtherClients)
 	}
-	return false
-}
-
-// deniesOnlyBypass reports whether p is a DENY policy whose rules all exempt a waypoint by
-// name. That is how Istio's documentation makes a waypoint mandatory.
-func (l *linter) deniesOnlyBypass(p *lintedPolicy) bool {
-	return p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_DENY && len(p.expandedRules) > 0 &&
-		allMatch(p.expandedRules, func(r dnf.ExpandedRule) bool {
-			return slices.ContainsFunc(r.Constraints, func(c dnf.Constraint) bool {
-				return slices.ContainsFunc(c.NotValues, func(v string) bool {
-					_, isWaypoint := proxypath.WaypointWithIdentity(l.manifests, l.principalIn(p, &c, v))
-					return isWaypoint
-				})
-			})
-		})
-}
-
-// principalIn returns the principal that the value v of c names, or "" if c is about
-// something else.
-func (l *linter) principalIn(p *lintedPolicy, c *dnf.Constraint, v string) string {
-	switch canonicalFieldName(c) {
-	case "principals":
-		return v
-	case "serviceAccounts":
-		return l.manifests.Principal(serviceAccountNamespace(v, p.Namespace), path.Base(v))
-	}
-	return ""
-}
-
-// admitsOnlyGateways reports whether the rule r of p names only waypoints and the Gateways
-// of the input as clients.
-func (l *linter) admitsOnlyGateways(p *lintedPolicy, r *dnf.ExpandedRule) bool {
-	return slices.ContainsFunc(r.Constraints, func(c dnf.Constraint) bool {
-		return len(c.Values) > 0 && allMatch(c.Values, func(v string) bool {
-			v = l.principalIn(p, &c, v)
-			w, isWaypoint := proxypath.WaypointWithIdentity(l.manifests, v)
-			hasAccount := func(g *istio.Gateway) bool { return manifest.GatewayAccount(g) == path.Base(v) }
-			return isWaypoint || slices.ContainsFunc(l.manifests.Gateways(w.Namespace), hasAccount)
-		})
-	})
+	return true
 }
 
 // isForClientsOf reports whether the rule r seems to be meant for the clients behind one of
