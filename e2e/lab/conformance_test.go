@@ -75,7 +75,7 @@ func (mt *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
 	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodPost, http.StatusForbidden)
 	const command = "waypoint conformance -n " + testNamespace + " --kubectl kubectl,--as,auditor"
-	out, err := mt.RunShellCommand(ctx, command+" --strict")
+	out, err := mt.RunShellCommand(ctx, command)
 	if err != nil || !strings.Contains(out, "0 different, 0 not checked\nNo requests were sent") {
 		t.Errorf("conformance without requests = %v, want a proof:\n%s", err, out)
 	}
@@ -86,18 +86,18 @@ func (mt *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	}
 	t.Log(out)
 	mt.applyManifestsWithCleanup(ctx, t, reportPolicyYAML)
-	out, err = mt.RunShellCommand(ctx, command+" --strict")
+	out, err = mt.RunShellCommand(ctx, command)
 	if err == nil || !strings.Contains(out, "The selector matches no pods") {
 		t.Errorf("conformance with a selector without pods = %v, want a policy that is not enforced:\n%s", err, out)
 	}
 	mt.applyManifestsWithCleanup(ctx, t, reportCronJobYAML)
-	out, err = mt.RunShellCommand(ctx, command+" --strict")
+	out, err = mt.RunShellCommand(ctx, command)
 	if err != nil || !strings.Contains(out, "default/report: it is enforced by ztunnel") {
 		t.Errorf("conformance with an idle CronJob = %v, want its policy to pass:\n%s", err, out)
 	}
 	mt.applyManifestsWithCleanup(ctx, t, strayPolicyYAML)
-	out, err = mt.RunShellCommand(ctx, command+" --strict")
-	if err == nil || !strings.Contains(out, "Result: passed, but 1 policy is not enforced") {
+	out, err = mt.RunShellCommand(ctx, command)
+	if err == nil || !strings.Contains(out, "Result: partial; 1 policy is not enforced") {
 		t.Errorf("conformance with a misspelled label = %v, want a policy that is not enforced:\n%s", err, out)
 	}
 	mt.deleteManifests(ctx, t, getOnlyPolicy)

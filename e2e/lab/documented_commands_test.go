@@ -159,9 +159,6 @@ func (mt *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, comm
 	if strings.HasPrefix(command, "waypoint conformance ") && !strings.HasPrefix(command, "waypoint conformance matrix") {
 		command += " --istiod 10.244.0.1:15012" // istiod is not a pod in the lab
 		want = "Result: passed"
-		if strings.Contains(command, "--probe") { // the matrix
-			command += " --strict"
-		}
 	}
 	has := strings.Contains
 	if docRequestPattern.MatchString(command) {

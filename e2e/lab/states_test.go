@@ -173,7 +173,7 @@ var statusStates = []meshState{
 	{
 		name:    "headless database beside a policy for another port",
 		before:  enforced,
-		command: "waypoint status -n states waypoint && waypoint conformance -n states waypoint --strict",
+		command: "waypoint status -n states waypoint && waypoint conformance -n states waypoint",
 		output:  "the headless Service states/db bypass",
 		setup: `object v1 Service db "clusterIP: None, selector: {app: client}, ports: [{name: tcp, port: 5432}]"
 			policy read "$(on Gateway waypoint), action: DENY, rules: [{to: [{operation: {methods: [POST], ports: ['80']}}]}]"`,
@@ -181,7 +181,7 @@ var statusStates = []meshState{
 	{
 		name:    "policy for an idle CronJob",
 		before:  enforced,
-		command: "waypoint status -n states waypoint && waypoint conformance -n states waypoint --strict",
+		command: "waypoint status -n states waypoint && waypoint conformance -n states waypoint",
 		output:  "states/report: it is enforced by ztunnel",
 		undo:    "k delete cronjob report",
 		setup: `read_only; policy report "selector: {matchLabels: {app: report}}"

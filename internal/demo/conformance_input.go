@@ -32,7 +32,7 @@ func (d *runningDemo) conformanceCommand() string {
 	if namespace := d.opts.waypoint.Namespace; namespace != "default" {
 		flags += " -n " + namespace
 	}
-	return fmt.Sprintf("%s conformance %s --waypoint %s --admin %s -f %s --ca-cert %s --ca-key %[6]s",
+	return fmt.Sprintf("%s conformance %s --waypoint %s --admin %s --from 127.0.0.1 -f %s --ca-cert %s --ca-key %[6]s",
 		cmp.Or(d.opts.Command, "waypoint"), flags, d.network.Route(netip.AddrPortFrom(d.waypointPodIP, 15008)),
 		d.admin.AdminAddr(), path(meshFile), path(caFile))
 }

@@ -211,7 +211,7 @@ func writeCAFiles(t *testing.T, ca *testmesh.CA) (dir string) {
 // configDir, and returns its output and exit code.
 func runConformance(t *testing.T, configDir, ca string, ut *sidebyside.ProxyUnderTest) (out []byte, code int) {
 	out, err := exec.CommandContext(t.Context(), sidebyside.WaypointBinary(t), "conformance", "-f", configDir,
-		"--waypoint", ut.HBONEAddress(),
+		"--waypoint", ut.HBONEAddress(), "--strict=false", // without --admin, the rules are not checked
 		"--ca-cert", ca+"/cert.pem", "--ca-key", ca+"/key.pem", "--send-all", "--rate", "1000").CombinedOutput()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		return out, exit.ExitCode()

@@ -21,7 +21,7 @@ type Report struct {
 // These are the values of [Report.Verdict].
 const (
 	verdictPassed     = "passed"
-	verdictPartial    = "partial" // neither a rule nor a denial was checked
+	verdictPartial    = "partial" // a policy is not enforced, or something was not checked
 	verdictIncomplete = "incomplete"
 	verdictFailed     = "failed"
 )
@@ -64,7 +64,7 @@ func (r *Report) verdict(sendsRequests bool) string {
 		return verdictFailed
 	case hasFailure, needsTraffic && !r.hasTrafficEvidence():
 		return verdictIncomplete
-	case r.isPartial():
+	case r.showsNoEnforcement(), r.hasGaps(), r.countPolicies(PolicyNotEnforced) > 0:
 		return verdictPartial
 	}
 	return verdictPassed
@@ -86,9 +86,9 @@ func (r *Report) hasTrafficEvidence() bool {
 	return len(r.Results) > 0
 }
 
-// isPartial reports whether a waypoint that enforces nothing would have got the
-// same results.
-func (r *Report) isPartial() bool { return !r.hasMeaningfulProof() && !r.hasConfirmedDenial() }
+// showsNoEnforcement reports whether a waypoint that enforces nothing would have
+// got the same results.
+func (r *Report) showsNoEnforcement() bool { return !r.hasMeaningfulProof() && !r.hasConfirmedDenial() }
 
 // hasMeaningfulProof reports whether some rule was proved, or else every port. A
 // proof for a port without rules does not make up for the others.
@@ -138,13 +138,12 @@ func (r *Report) ranMatrix() bool {
 
 // ExitCode returns the command's exit code: 1 if the waypoint differs from its
 // policies, 2 if the check is incomplete, and otherwise 0. If strict is true, a
-// gap or a policy that is not enforced also gives 2.
+// partial result also gives 2.
 func (r *Report) ExitCode(strict bool) int {
-	isQualified := r.Verdict == verdictPartial || r.hasGaps() || r.countPolicies(PolicyNotEnforced) > 0
 	switch {
 	case r.Verdict == verdictFailed:
 		return 1
-	case r.Verdict == verdictIncomplete, strict && isQualified:
+	case r.Verdict == verdictIncomplete, strict && r.Verdict == verdictPartial:
 		return 2
 	}
 	return 0
