@@ -58,3 +58,22 @@ func TestArgoCDDirectoryOptions(t *testing.T) {
 			commit(repository("recurse: true", unlisted), listed), "diff a b", exitError, "is not built by Argo CD"},
 	})
 }
+
+func TestMeshConfigInArgoCDValues(t *testing.T) {
+	const (
+		merging = "meshConfig: {pathNormalization: {normalization: MERGE_SLASHES}}"
+		values  = "helm: {values: '" + merging + "'}"
+		check   = "check . --for shop/cart --source web/front --path //admin"
+	)
+	with := func(spec string) map[string]string {
+		return filesFromManifests(sidecarMesh(), policyYAML("deny", cartSelector+denyAdminSpec),
+			objectYAML("argoproj.io/v1alpha1", "Application", "mesh", "", spec))
+	}
+	runCommandCases(t, []commandCase{
+		{"values", with("source: {chart: istiod, " + values + "}"), check, exitDenied, "DENY"},
+		{"sources", with("sources: [{chart: base}, {chart: istiod, " + values + "}]"), check, exitDenied, "DENY"},
+		{"valuesObject in sources", with("sources: [{chart: istiod, helm: {valuesObject: {" + merging + "}}}]"), check, exitDenied, "DENY"},
+		{"valuesObject takes precedence", with("source: {chart: istiod, helm: {valuesObject: {a: b}, values: '" + merging + "'}}"), check, exitOK, "ALLOW"},
+		{"another chart", with("sources: [{chart: istiod}, {chart: ztunnel, " + values + "}]"), check, exitOK, "ALLOW"},
+	})
+}
