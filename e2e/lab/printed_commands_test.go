@@ -234,7 +234,7 @@ func (p *printedCommandsTest) testMigration(ctx context.Context, t *testing.T) {
 	p.applyManifests(ctx, t, sidecarsYAML)
 	t.Cleanup(func() { _, _ = p.RunShellCommand(ctx, "kubectl delete namespace sidecars --wait=false") })
 	// Exit code 1 asks for a review.
-	out, _ := p.RunShellCommand(ctx, "waypoint authz migrate - -n sidecars -o json --output-dir "+stateDir+
+	out, _ := p.RunShellCommand(ctx, "waypoint authz migrate - -n sidecars --trust-domain cluster.local -o json --output-dir "+stateDir+
 		"/migration <<'EOF'"+sidecarsYAML+"EOF")
 	var plan struct{ Steps []struct{ Commands []string } }
 	if err := json.Unmarshal([]byte(out), &plan); err != nil {

@@ -118,6 +118,6 @@ func (l *linter) deniesOtherClients(hop proxypath.Hop) bool {
 	}
 	pods := *hop.Pods
 	pods.WaypointIdentity = l.manifests.Principal("unknown-namespace", "unknown-client")
-	_, ok := l.evaluator.DeniesHop(proxypath.Hop{Waypoint: hop.Waypoint, Pods: &pods}, false)
+	_, ok := l.evaluator.DeniesHop(proxypath.Hop{Waypoint: hop.Waypoint, Pods: &pods})
 	return ok
 }

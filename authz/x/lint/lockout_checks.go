@@ -14,12 +14,11 @@ import (
 
 // checkWaypointHops gives each policy for pods its hops and its lockout, if any.
 func (l *linter) checkWaypointHops() {
-	l.confirmedPrincipals = l.manifests.ConfirmedPrincipals()
 	all := proxypath.FindHops(l.manifests)
 	denials := map[proxypath.Hop]authz.Source{}
 	open := map[string][]proxypath.Hop{} // by podsKey
 	for _, hop := range slices.Concat(all...) {
-		if rule, ok := l.deniesHop(hop); ok {
+		if rule, ok := l.evaluator.DeniesHop(hop); ok {
 			denials[hop] = rule
 		} else if hop.Pods != nil {
 			open[podsKey(hop)] = append(open[podsKey(hop)], hop)
@@ -41,12 +40,6 @@ func (l *linter) checkWaypointHops() {
 func podsKey(hop proxypath.Hop) string {
 	pods := hop.Pods.Target.Workload
 	return fmt.Sprint(hop.Pods.WaypointIdentity, " ", pods.Namespace, pods.Labels)
-}
-
-// deniesHop reports whether the pods of hop deny it in every trust domain that they may have.
-func (l *linter) deniesHop(hop proxypath.Hop) (rule authz.Source, ok bool) {
-	isConfirmed := hop.Pods != nil && l.confirmedPrincipals[hop.Pods.WaypointIdentity]
-	return l.evaluator.DeniesHop(hop, l.manifests.AssumesTrustDomain() && !isConfirmed)
 }
 
 // checkLockouts finds the pods that deny the waypoint, among the hops to one destination.
@@ -80,7 +73,7 @@ func (l *linter) checkLockouts(
 func (l *linter) isPortMeantToBeOpen(hop proxypath.Hop, denyRule authz.Source, isClosed bool) bool {
 	onServicePort := *hop.Pods
 	onServicePort.Port = hop.Waypoint.Port
-	if _, ok := l.deniesHop(proxypath.Hop{Waypoint: hop.Waypoint, Pods: &onServicePort}); !ok && denyRule.IsZero() {
+	if _, ok := l.evaluator.DeniesHop(proxypath.Hop{Waypoint: hop.Waypoint, Pods: &onServicePort}); !ok && denyRule.IsZero() {
 		return true
 	}
 	listsPort := func(c dnf.Constraint) bool {
@@ -115,6 +108,8 @@ func (l *linter) recordLockout(hop proxypath.Hop, rule authz.Source) {
 	}
 	if !hasNamespace {
 		t.Text += " The Namespace is not in the input, so this assumes that the pods are in the mesh and behind that waypoint."
+	} else if s := l.manifests.Service(hop.Waypoint.Target.Object); s != nil && s.Waypoint == nil {
+		t.Text += " No label in the input names that waypoint, so this assumes that a command sets it."
 	}
 	if !hasGateway {
 		t.Text += " The Gateway is not in the input, so this assumes that it exists and that its service account is named after it."

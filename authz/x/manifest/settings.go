@@ -65,6 +65,7 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 		r.settingsOf(owner).add("labels."+mesh.LabelRevision, revision)
 	case kind == "Ingress" && group == "networking.k8s.io":
 		r.recordIngress(owner, metadata, spec)
+		r.recordIngressBackends(owner, spec)
 	case kind == "IstioRevision" && group == "sailoperator.io":
 		r.settingsOf(istio.Object{}).add("", spec)
 	case kind == "ApplicationSet" && group == "argoproj.io":
@@ -77,6 +78,9 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 			r.settingsOf(owner).add(field, spec.memberValue(field))
 		}
 		r.settingsOf(owner).addAnnotations(metadata)
+		if serviceType := spec.stringField("type"); serviceType == "LoadBalancer" || serviceType == "NodePort" {
+			r.recordExposure(owner, "the "+serviceType+" "+ObjectName(owner))
+		}
 	case kind == "ConfigMap":
 		r.recordConfigMapSettings(owner, n.memberValue("data"))
 	case kind == "IstioOperator" || kind == "Istio":

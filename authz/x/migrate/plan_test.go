@@ -135,7 +135,8 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 	for seed := range uint64(meshes) {
 		r := rand.New(rand.NewPCG(seed, 44))
 		text := randomMesh(r)
-		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
+		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}},
+			manifest.Options{TrustDomains: []string{"cluster.local"}})
 		testutil.NoError(t, err)
 		plan, err := New(set, "shop", "waypoint")
 		testutil.NoError(t, err)

@@ -43,9 +43,6 @@ type DiffReport struct {
 	ChangedPolicies int
 	// OldNames maps the name of each renamed destination to its old name.
 	OldNames map[string]string
-	// MaskedChanges names the destinations whose decisions the edited policies alone would
-	// change, in the variants in which no decision changes.
-	MaskedChanges []string
 	Compared
 	Uncompared
 }
@@ -120,14 +117,15 @@ func diffVariant(revisions Pair[revision], o DiffOptions) (*DiffReport, error) {
 	if err != nil {
 		return nil, err
 	}
+	uncompared := e.findUncompared(&compared)
+	uncompared.addMaskedChanges(e, masked)
 	return &DiffReport{
 		Variant:         o.Variant,
 		Manifests:       e.after.Set,
 		ChangedPolicies: len(e.changedPolicies),
 		OldNames:        e.oldNames,
-		MaskedChanges:   masked,
 		Compared:        compared,
-		Uncompared:      e.findUncompared(&compared),
+		Uncompared:      uncompared,
 	}, nil
 }
 

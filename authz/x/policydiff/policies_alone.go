@@ -1,7 +1,9 @@
 package policydiff
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -42,6 +44,42 @@ func (e *edit) findMaskedChanges(c *Compared) ([]string, error) {
 		}
 	}
 	return objectNames(masked), nil
+}
+
+// maxMaskedNames is the number of destinations that fit in one message.
+const maxMaskedNames = 5
+
+// addMaskedChanges adds the result of [edit.findMaskedChanges].
+func (u *Uncompared) addMaskedChanges(e *edit, names []string) {
+	if len(names) == 0 || u.coversPolicies(e) {
+		return
+	}
+	list := strings.Join(names[:min(len(names), maxMaskedNames)], ", ")
+	if more := len(names) - maxMaskedNames; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	u.add("masked changes", "the edited policies alone would change decisions for "+list+
+		`, but not with the rest of this input; run "waypoint authz lint", and add any missing waypoint or label, or use --cluster`, e.digest())
+}
+
+// coversPolicies reports whether a user who accepts u.Edits has reviewed every changed policy.
+func (u *Uncompared) coversPolicies(e *edit) bool {
+	subjects, contents := map[string]bool{}, map[string]bool{}
+	for _, edited := range u.Edits {
+		subjects[edited.Subject] = true
+		for _, content := range edited.Content {
+			contents[content] = true
+		}
+	}
+	if contents[e.digest()] {
+		return true
+	}
+	for name := range e.changedPolicies {
+		if !subjects["AuthorizationPolicy "+name.String()] && !contents[e.digestOfPolicy(name)] {
+			return false
+		}
+	}
+	return true
 }
 
 // withOnlyPolicies returns e without any object but the AuthorizationPolicies that have

@@ -106,9 +106,6 @@ func groupVariants(reports []*DiffReport) (merged []*DiffReport) {
 		}
 		for _, r := range group {
 			report.Edits = withoutRepeats(slices.Concat(report.Edits, r.Edits))
-			masked := slices.Concat(report.MaskedChanges, r.MaskedChanges)
-			slices.Sort(masked)
-			report.MaskedChanges = slices.Compact(masked)
 			for _, assumption := range []string{tokenAssumption, waypointAssumption} {
 				if slices.Contains(r.Assumptions, assumption) {
 					report.assume(assumption)

@@ -14,19 +14,15 @@ import (
 )
 
 // DeniesHop reports whether the pods of hop deny every request from its waypoint, whatever
-// the input leaves open. That can be a named port, an address, labels of the pods or, if
-// anyTrustDomain is true, the trust domain. rule is the responsible DENY rule, or the zero
-// value if no ALLOW rule matches.
-func (e *Evaluator) DeniesHop(hop Hop, anyTrustDomain bool) (rule authz.Source, ok bool) {
+// the input leaves open. That can be a named port, an address or labels of the pods. rule is
+// the responsible DENY rule, or the zero value if no ALLOW rule matches.
+func (e *Evaluator) DeniesHop(hop Hop) (rule authz.Source, ok bool) {
 	if hop.Pods == nil {
 		return rule, false
 	}
 	id, _ := istioname.ParsePrincipal(hop.Pods.WaypointIdentity)
 	id.TrustDomain = regexp.QuoteMeta(id.TrustDomain)
 	id.ServiceAccount = regexp.QuoteMeta(id.ServiceAccount)
-	if anyTrustDomain {
-		id.TrustDomain = "[^/]+"
-	}
 	// A chart's objects may be installed in any namespace.
 	called := hop.Waypoint.Target.Object
 	if id.Namespace == called.Namespace && e.Manifests.HasUnnamespaced(called.Kind, called.Name) {

@@ -24,7 +24,7 @@ type Model struct {
 }
 
 // NewModel returns a Model whose formulas belong to s. It disregards the fields of e
-// that replace authentication or give the waypoint's address.
+// that replace authentication.
 func NewModel(e *Evaluator, s *solver.Solver) *Model { return &Model{e, s, map[string]*solver.Gate{}} }
 
 // A Case is a path with the rules that requests meet on it.

@@ -26,6 +26,7 @@
 package proxypath
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -67,6 +68,9 @@ type Options struct {
 	// that a label names exists, unless the input has its Namespace and the pods
 	// behind it. Set it to test policies, or if logs show the waypoint.
 	AssumeEnforced bool
+	// FollowsAllHints tries the waypoint of an [EnrollmentHint] even if no policy needs
+	// it. AssumeEnforced alone leaves that to the caller, whose traffic shows it.
+	FollowsAllHints bool
 	// SkipNameCheck indicates that TargetName cannot be misspelled, for example
 	// because it was taken from a log. The destination then does not need to be
 	// in the input.
@@ -198,6 +202,7 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	q.Port = p.Port
 	q.AtGateway = p.Enforcer == istio.ByGateway
 	if p.Enforcer != istio.ByWaypoint {
+		q.Port = cmp.Or(p.Port, q.TargetPort)
 		q.DestinationIP = netip.Addr{} // the pod's address, which is unknown
 	}
 	if p.ReceivesPlaintext {
@@ -205,7 +210,7 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	}
 	if p.WaypointIdentity != "" {
 		q.ClientIdentity = p.WaypointIdentity
-		q.SourceIP = netip.Addr{}
+		q.SourceIP = q.WaypointIP
 	}
 	for _, rule := range p.PrecedingRules {
 		q = rule.Apply(q)

@@ -232,8 +232,15 @@ func (f *pathFinder) meshTable(before []Proxy) mesh.Table {
 	if len(groups) == 0 {
 		return nil
 	}
+	var fallback []*mesh.Route
+	if len(before) > 0 && len(groups) == 2 {
+		groups, fallback = f.mergeAtWaypoint(groups, proxyNamespace)
+	}
 	for _, group := range groups[1:] {
-		reason := "it competes with " + groups[0][0].String() + ", and the older one wins"
+		reason := "it competes with " + groups[0][0].String() + ", and the older one takes precedence"
+		if group[0].Kind != groups[0][0].Kind {
+			reason = "it competes with " + groups[0][0].String() + ", and the result depends on their namespaces and on the Istio version"
+		}
 		// Tutorials have one file for each state of a route.
 		if files := f.manifests.RouteFiles(group[0]); len(files) > 1 && group[0].String() == groups[0][0].String() {
 			reason = "it has several definitions; to keep only the first, pass"
@@ -253,11 +260,30 @@ func (f *pathFinder) meshTable(before []Proxy) mesh.Table {
 			f.addRouteUnknown(0, first, "it has a wildcard host, and "+routes[i].String()+" may hide it")
 		}
 	}
-	table := mesh.NewTable(groups[0], "mesh", f.port)
+	table := append(mesh.NewTable(groups[0], "mesh", f.port), mesh.NewTable(fallback, "mesh", f.port)...)
 	if i := slices.IndexFunc(table, func(r *mesh.Rule) bool { return r.Port != 0 }); i >= 0 && f.port == 0 {
 		f.addRouteUnknown(len(before), table[i].Route, "it applies to one port, so specify the port")
 	}
 	return table
+}
+
+// mergesRoutesSince is the first release that gives a waypoint all routes of a Service.
+const mergesRoutesSince istio.Version = 30 << 8 // 1.30.0
+
+// mergeAtWaypoint removes a VirtualService from two groups of routes if a waypoint in
+// namespace gets its rules after those of the other group. istiod puts the HTTPRoutes of
+// that namespace first, whatever their age.
+func (f *pathFinder) mergeAtWaypoint(groups [][]*mesh.Route, namespace string) (rest [][]*mesh.Route, after []*mesh.Route) {
+	if f.Version != istio.Newest && f.Version < mergesRoutesSince {
+		return groups, nil
+	}
+	for i, group := range groups {
+		other := groups[1-i]
+		if group[0].Kind == "HTTPRoute" && group[0].Namespace == namespace && other[0].Kind == "VirtualService" {
+			return groups[i : i+1], other
+		}
+	}
+	return groups, nil
 }
 
 // routeGroup returns a key that is equal for the routes that istiod merges. It

@@ -20,21 +20,22 @@ type Hop struct {
 func FindHops(set *manifest.Set) (all [][]Hop) {
 	unusedWaypoints := map[string][]istio.Object{} // by namespace
 	for _, s := range set.Mesh.Services {
-		if s.WaypointUnknown {
+		if s.WaypointUnknown || (s.Waypoint == nil && mayLackLabel(set, s.Object)) {
 			if _, ok := unusedWaypoints[s.Namespace]; !ok {
 				unusedWaypoints[s.Namespace] = findUnusedWaypoints(set, s.Namespace)
 			}
-			// The missing Namespace probably names the waypoint that no other label explains.
+			// The missing Namespace, or a command, probably names the waypoint that no other label explains.
 			candidates := unusedWaypoints[s.Namespace]
-			if len(candidates) == 0 && set.IsTargeted(s.Object) {
+			if len(candidates) == 0 && set.IsTargeted(s.Object) && s.WaypointUnknown {
 				candidates = set.WaypointsFor(s.Namespace, "service")
 			}
 			// Without a policy for it, a waypoint may be unused, or meant for other traffic.
 			isTargeted := func(w istio.Object) bool {
 				return set.IsTargeted(manifest.GatewayObject(w.Namespace, w.Name))
 			}
-			if len(candidates) == 1 && (set.IsTargeted(s.Object) || isTargeted(candidates[0])) {
+			if len(candidates) == 1 && (set.IsTargeted(s.Object) || isTargeted(candidates[0]) || isEnrolledByScript(set, s.Object)) {
 				s.Waypoint = &candidates[0]
+				s.WaypointUnknown = true
 			}
 		}
 		if s.Waypoint != nil {

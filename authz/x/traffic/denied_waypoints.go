@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,54 +9,69 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A generated policy for pods admits the waypoint that the input gives their Service. This
 // file finds the other waypoints that need access, such as one that a command has chosen.
 
-// recordForwarders records the waypoints that may have sent e to the pods of service.
-func (pg *PolicyGenerator) recordForwarders(e *LogEntry, service istio.Object) {
+// recordForwarder records the waypoint that has reported e, a request to service.
+func (pg *PolicyGenerator) recordForwarder(e *LogEntry, service istio.Object) {
 	if pg.forwarders == nil {
 		pg.forwarders = map[istio.Object][]istio.Object{}
 	}
 	if namespace, name, ok := strings.Cut(e.waypoint, "/"); ok && !e.WasDenied {
 		pg.forwarders[service] = appendOnce(pg.forwarders[service], gateway(namespace, name))
 	}
-	// Without an identity or a host, a waypoint's entry for a route looks like a sidecar's.
-	if e.loggedByClientProxy && pg.Mesh != nil {
-		pg.initRoutes()
-		for _, called := range pg.routes.routedFrom[service] {
-			if w := pg.Mesh.Service(called).Waypoint; w != nil {
-				pg.forwarders[service] = appendOnce(pg.forwarders[service], gateway(w.Namespace, w.Name))
-			}
-		}
-	}
 }
 
-// DescribeDeniedWaypoints returns a sentence for each waypoint that sends requests to pods
-// whose generated policies do not admit it. suggested is the input together with policies,
-// the result of [PolicyGenerator.Policies].
-func (pg *PolicyGenerator) DescribeDeniedWaypoints(suggested *manifest.Set, policies []GeneratedPolicy) (all []string) {
-	for service, waypoints := range pg.forwarders {
-		s := pg.findService(service)
-		var atPods []GeneratedPolicy
-		for _, p := range policies {
-			sharesPods := s != nil && p.Selector != nil && p.Service.Namespace == s.Namespace &&
-				mesh.Selects(p.Selector, s.Selector)
-			if p.UsesWorkloadSelector && (p.Service == service || sharesPods) {
-				atPods = append(atPods, p)
-			}
+// routingWaypoints returns the waypoints whose routes lead to service, unless the log
+// shows who calls its pods.
+func (pg *PolicyGenerator) routingWaypoints(service istio.Object) (all []istio.Object) {
+	// Without an identity or a host, a waypoint's entry for a route looks like a sidecar's.
+	if seen := pg.reporters[service]; !seen.client || seen.pods || pg.Mesh == nil {
+		return nil
+	}
+	pg.initRoutes()
+	for _, called := range pg.routes.routedFrom[service] {
+		if w := pg.Mesh.Service(called).Waypoint; w != nil {
+			all = append(all, *w)
 		}
-		for _, w := range waypoints {
-			admits := func(p GeneratedPolicy) bool { return p.admits(suggested.WaypointPrincipal(w)) }
-			if atPods != nil && !slices.ContainsFunc(atPods, admits) {
-				all = append(all, fmt.Sprintf("policy %s/%s does not admit the waypoint %s/%s, which sends requests to the pods of %s; "+
-					"add its identity to the policy, or correct the label %s in the input.",
-					service.Namespace, atPods[0].Name, w.Namespace, w.Name,
-					manifest.ObjectName(service), mesh.LabelUseWaypoint))
+	}
+	return all
+}
+
+// checkForwarders returns an error if a waypoint sends requests to the pods of a Service, and
+// the generated policies for those pods do not admit it.
+func (pg *PolicyGenerator) checkForwarders(policies []GeneratedPolicy) error {
+	inNamespace := map[string][]*GeneratedPolicy{}
+	for i := range policies {
+		if p := &policies[i]; p.UsesWorkloadSelector {
+			inNamespace[p.Service.Namespace] = append(inNamespace[p.Service.Namespace], p)
+		}
+	}
+	var messages []string
+	for service := range pg.reporters {
+		s := pg.findService(service)
+		atPods := slices.DeleteFunc(slices.Clone(inNamespace[service.Namespace]), func(p *GeneratedPolicy) bool {
+			sharesPods := s != nil && p.Selector != nil && mesh.Selects(p.Selector, s.Selector)
+			return p.Service != service && !sharesPods
+		})
+		for _, w := range slices.Concat(pg.forwarders[service], pg.routingWaypoints(service)) {
+			principal := istioname.Principal{TrustDomain: manifest.DefaultTrustDomain, Namespace: w.Namespace, ServiceAccount: w.Name}.String()
+			if pg.Mesh != nil {
+				principal = pg.Mesh.WaypointPrincipal(w)
+			}
+			admits := func(p *GeneratedPolicy) bool { return p.admits(principal) }
+			if len(atPods) > 0 && !slices.ContainsFunc(atPods, admits) {
+				messages = append(messages, fmt.Sprintf("policy %s/%s would deny the waypoint %q, which sends requests to the pods of %s; "+
+					"correct the label %s in the input, or add the log or metrics of the pods' ztunnel",
+					service.Namespace, atPods[0].Name, w.Namespace+"/"+w.Name, manifest.ObjectName(service), mesh.LabelUseWaypoint))
 			}
 		}
 	}
-	slices.Sort(all)
-	return all
+	if messages == nil {
+		return nil
+	}
+	return errors.New(slices.Min(messages))
 }

@@ -398,7 +398,7 @@ func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 // pages that a scanner requests are not collapsed into a wildcard path, even if
 // the scanner runs repeatedly.
 func TestVulnerabilityScanPathsAreNotMergedIntoWildcardRule(t *testing.T) {
-	var pg traffic.PolicyGenerator
+	pg := traffic.PolicyGenerator{MinOccurrencesToAllow: 3}
 	add := func(path string, times int) {
 		all, _ := readLog(t, traffic.LogReaderOptions{},
 			strings.Repeat(strings.Replace(istioLogLine, "/cart/1?x=1", path, 1)+"\n", times))

@@ -35,7 +35,8 @@ func TestMigrate(t *testing.T) {
 		original := Generate(seed, options)
 		requests := Requests(original, seed, 100)
 		failIf(t, original, func(before Mesh) string {
-			out, code := runAuthz(before.YAML(), "migrate", "-", "-n", "shop", "-o", "json", "--output-dir",
+			out, code := runAuthz(before.YAML(), "migrate", "-", "-n", "shop", "--trust-domain", "cluster.local",
+				"-o", "json", "--output-dir",
 				t.TempDir())
 			var plan migration
 			if err := json.Unmarshal([]byte(out), &plan); err != nil {

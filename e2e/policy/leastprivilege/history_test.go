@@ -115,7 +115,8 @@ func TestGuideCommandsWorkOnMetricHistory(t *testing.T) {
 	e.writeFile("policies/shop.yaml", "")
 	observe, suggest, ready := leastPrivilegeGuideCommands(t)
 	testutil.NoError(t, e.runAndCheckExitCodeAndOutput(observe, 0, "reading metrics: "))
-	testutil.NoError(t, e.runAndCheckExitCodeAndOutput(suggest, 0))
+	e.assertExitCodeAndOutput(suggest, 2, "a call from nobody", "--least 1")
+	testutil.NoError(t, e.runAndCheckExitCodeAndOutput(strings.Replace(suggest, "--dry-run", "--dry-run --least 1", 1), 0))
 	e.assertExitCodeAndOutput("cat policies/shop.yaml", 0, "allowed but rare",
 		"#   1 request: a call from cluster.local/ns/web/sa/monthly", "kind: ServiceEntry")
 	e.assertExitCodeAndOutput(`mkdir enforced && sed '/dry-run/s/true/false/' policies/shop.yaml > enforced/shop.yaml`, 0)

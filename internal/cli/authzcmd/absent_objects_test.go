@@ -118,7 +118,7 @@ func TestMigrateSummarizesStrict(t *testing.T) {
 		text += serviceYAML(name, "") + deploymentYAML("shop/"+name, name)
 	}
 	testutil.WriteFile(t, "m.yaml", text)
-	out, _ := runForStdout(t, "migrate", "m.yaml", "-n", "shop")
+	out, _ := runForStdout(t, "migrate", "m.yaml", "-n", "shop", "--trust-domain", "cluster.local")
 	if n := strings.Count(out, "STRICT") + strings.Count(out, "requires mutual TLS"); n != 1 {
 		t.Errorf("the report mentions STRICT %d times, want once:\n%s", n, out)
 	}

@@ -217,7 +217,7 @@ func TestClaimHeaders(t *testing.T) {
 		{"without a token", files, "check . --header x-role:admin", exitDenied, "DENY"},
 		{"token of another rule", files, "check . --header x-role:admin --jwt a.jwt", exitDenied, "DENY"},
 		{"space-delimited claim", files, "check . --jwt b.jwt", exitOK, "ALLOW"},
-		{"migration", filesFromManifests(mesh(sidecarMesh(), cartSelector)), "migrate m.yaml -n shop", exitDenied,
+		{"migration", filesFromManifests(mesh(sidecarMesh(), cartSelector)), "migrate m.yaml -n shop --trust-domain cluster.local", exitDenied,
 			"ALLOWED -> DENIED"},
 	})
 }
@@ -225,7 +225,7 @@ func TestClaimHeaders(t *testing.T) {
 // TestMigrateReportsLosses verifies that migrate names what the steps lose or
 // open, and leaves alone what needs no change.
 func TestMigrateReportsLosses(t *testing.T) {
-	const migrate, parent = "migrate m.yaml -n shop", "kind: Service, name: cart, port: 80"
+	const migrate, parent = "migrate m.yaml -n shop --trust-domain cluster.local", "kind: Service, name: cart, port: 80"
 	l4, l7 := policyYAML("p", cartSelector+onlyFront), policyYAML("p", cartSelector+onlyGet)
 	admin := serviceYAML("admin", "") + strings.ReplaceAll(cartDeploymentYAML(""), "cart", "admin")
 	mesh := func(more ...string) map[string]string {
@@ -266,7 +266,7 @@ func TestMigrateReportsLosses(t *testing.T) {
 		{"unrelated kustomization", map[string]string{
 			"repo/m.yaml":                  sidecarMesh() + l7,
 			"repo/crds/kustomization.yaml": "resources: [https://example.com/crds]\nimages: []",
-		}, "migrate repo -n shop", exitDenied, "Run these steps"},
+		}, "migrate repo -n shop --trust-domain cluster.local", exitDenied, "Run these steps"},
 	})
 }
 

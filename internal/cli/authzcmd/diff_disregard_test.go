@@ -97,6 +97,7 @@ func incompleteEdits() []incompleteEdit {
 	noPods := shopNamespaceYAML(useWaypointLabels) + gatewayYAML("waypoint", "istio-waypoint", "") + serviceYAML("cart", "") + web
 	strict := func(name string) string { return peerAuthnYAML(name, cartSelector+", mtls: {mode: STRICT}") }
 	ambient := ambientMesh() + policyYAML("web", cartSelector+", rules: [{from: [{source: {namespaces: [web]}}]}]")
+	admitsUnknown := serviceYAML("cart", "") + cartDeploymentYAML("") + podsAdmitYAML("shop/l7")
 	domain := func(name string) string {
 		return policyYAML("ours", cartSelector+", rules: [{from: [{source: {trustDomains: ["+name+"]}}]}]")
 	}
@@ -224,6 +225,13 @@ func incompleteEdits() []incompleteEdit {
 			want:   "applies differently",
 		},
 		{
+			name:   "masked change",
+			before: one(admitsUnknown, policyYAML("p", cartTargetRef+onlyFront)),
+			after:  one(admitsUnknown, policyYAML("p", cartTargetRef+", rules: [{}]")),
+			others: []tree{one(admitsUnknown, policyYAML("p", cartTargetRef+onlyGet))},
+			want:   "the edited policies alone would change decisions",
+		},
+		{
 			name:   "policy beside a plugin",
 			before: one(shop, plugin("a")),
 			after:  one(shop, plugin("a"), onHost("a.example")),
@@ -243,6 +251,7 @@ func incompleteEdits() []incompleteEdit {
 			before: one(ambient),
 			after:  one(ambient, domain("a.example")),
 			others: []tree{one(ambient, domain("cluster.local"))},
+			flags:  []string{"--trust-domain", "cluster.local"},
 			want:   "depends on the patch release",
 		},
 		{

@@ -24,39 +24,10 @@ func (p *diffPrinter) describeMethod(scope string) string {
 	if p.Method != policydiff.Proved {
 		return p.Method
 	}
-	var assumed []string
 	if len(p.disregarded) > 0 {
-		assumed = append(assumed, "the disregarded objects have no effect")
-	} else if len(p.MaskedChanges) > 0 {
-		assumed = append(assumed, "the input describes the whole mesh")
+		return p.Method + scope + ", assuming that the disregarded objects have no effect"
 	}
-	if p.doubtsTrustDomain() {
-		assumed = append(assumed, defaultTrustDomainAssumption)
-	}
-	if assumed == nil {
-		return p.Method + scope
-	}
-	return p.Method + scope + ", assuming that " + strings.Join(assumed, " and that ")
-}
-
-const defaultTrustDomainAssumption = "the trust domain is " + manifest.DefaultTrustDomain
-
-// doubtsTrustDomain reports whether the result rests on a default trust domain that the
-// policies contradict.
-func (p *diffPrinter) doubtsTrustDomain() bool {
-	return p.input.foreignPrincipal != "" && p.Manifests.AssumesTrustDomain()
-}
-
-// isMaskedResult reports whether the masked changes are the report's most important finding.
-func (p *diffPrinter) isMaskedResult() bool {
-	return len(p.MaskedChanges) > 0 && p.Status() == policydiff.StatusUnchanged
-}
-
-// describeMaskedChanges returns a line that names the targets whose decisions the policies
-// alone would change, and how to find out why they do not.
-func (p *diffPrinter) describeMaskedChanges() string {
-	return "the edited policies alone would change decisions for " + lint.EscapeControlChars(abbreviate(p.MaskedChanges)) +
-		`; if the edit should have an effect, run "waypoint authz lint", or use --cluster in case the input is incomplete`
+	return p.Method + scope
 }
 
 // describeEdits returns a line for each removed or renamed destination whose decisions
@@ -126,9 +97,6 @@ func (p *diffPrinter) assumptions() []string {
 // differences do not show.
 func (p *diffPrinter) describeUncompared() []string {
 	lines := append([]string{}, p.assumptions()...) // JSON has a list even if it is empty
-	if p.doubtsTrustDomain() {
-		lines = append(lines, describeAssumedTrustDomain(p.input.foreignPrincipal))
-	}
 	for _, e := range p.Edits {
 		// An error may list its choices on indented lines.
 		line := strings.ReplaceAll(e.Message, "\n  ", " ")
@@ -141,9 +109,6 @@ func (p *diffPrinter) describeUncompared() []string {
 			line += "; to accept this edit after a review, pass --disregard " + e.ID
 		}
 		lines = append(lines, line)
-	}
-	if len(p.MaskedChanges) > 0 && p.HasChanges() {
-		lines = append(lines, "in another variant, which has no decision changes, "+p.describeMaskedChanges())
 	}
 	lines = append(lines, p.Files.Notes...)
 	if len(p.Settings) > 0 {

@@ -14,7 +14,7 @@ const (
 	plainProof      = "no decision changes found (proved)\n"
 	assumesTokens   = "assuming that the tokens are verified, although no RequestAuthentication in the input applies"
 	assumesWaypoint = "assuming that a Service may use a waypoint that its pods admit"
-	cartIsMasked    = "the edited policies alone would change decisions for Service/shop/cart; if the edit should have an effect,"
+	cartIsMasked    = "the edited policies alone would change decisions for Service/shop/cart, but not with the rest of this input"
 	frontRule       = "{from: [{source: {principals: [" + frontPrincipal + "]}}]}"
 	getRule         = "{to: [{operation: {methods: [GET]}}]}"
 	adminsRule      = `{when: [{key: "request.auth.claims[groups]", values: [admins]}]}`
@@ -92,11 +92,11 @@ func TestDiffTriesAdmittedWaypoints(t *testing.T) {
 			editedFiles(shared+podsAdmitYAML("shop/waypoint")+onlyFront, "", allowRulesYAML("g", waypointTargetRef, "{}")),
 			diff, exitDenied, opens + "shop/waypoint",
 		},
-		{"check may need a flag", deleted(namespace + gateway + chart), diff, exitDenied, assumesWaypoint},
+		{"check may need a flag", deleted(namespace + chart), diff, exitDenied, assumesWaypoint},
 		{"check needs no flag", opened(chart + podsAdmitYAML("infra/waypoint")), diff, exitDenied, "!" + assumesWaypoint},
 		{"check of a chart", filesFromManifests(chart, podsAdmitYAML("infra/waypoint"), everybody), check, exitError, "infra/waypoint"},
 
-		{"check keeps an unused waypoint out", filesFromManifests(namespace, gateway, chart, podsAdmitYAML("shop/waypoint")), check, exitDenied, "DENY"},
+		{"check tries an unused waypoint", filesFromManifests(namespace, gateway, chart, podsAdmitYAML("shop/waypoint")), check, exitError, "DEPENDS"},
 		{"check keeps a misspelled waypoint out", filesFromManifests(podsAdmitYAML("shop/waypoints"), everybody), check, exitError, "DEPENDS"},
 		{"waypoint of other pods", opened(chart + otherPods), diff, exitDenied, "!mail-waypoint"},
 		{"waypoint of a client's route", filesFromManifests(namespace, chart, podsAdmitYAML("web/waypoint")), check, exitDenied, "DENY"},
@@ -106,7 +106,6 @@ func TestDiffTriesAdmittedWaypoints(t *testing.T) {
 }
 
 func TestDiffReportsMaskedChanges(t *testing.T) {
-	const firstLine = "no decision changes found in this input, but " + cartIsMasked
 	chart := serviceYAML("cart", "") + cartDeploymentYAML("") + serviceYAML("mail", "")
 	// Nothing shows that shop/l7 is a waypoint.
 	closed := chart + podsAdmitYAML("shop/l7")
@@ -123,24 +122,22 @@ func TestDiffReportsMaskedChanges(t *testing.T) {
 		}
 	}
 	runCommandCases(t, []commandCase{
-		{"text", masked, diffOldAndNew, exitOK, firstLine},
-		{"no proof", masked, diffOldAndNew, exitOK, "!(proved)"},
-		{"Markdown", masked, diffOldAndNew + " -o markdown", exitOK, "changes\n\n**No decision changes were found in this input,** but " + cartIsMasked},
-		{"CI jobs pass", masked, diffOldAndNew + " -o markdown", exitOK, "!" + incompleteSentence},
-		{"JSON", masked, diffOldAndNew + " -o json", exitOK, "\"maskedChanges\": [\n    \"Service/shop/cart\"\n"},
-		{"selected target", masked, diffOldAndNew + " --for shop/cart", exitOK, firstLine},
-		{"wrong waypoint is named", masked, diffOldAndNew + " --waypoint shop/waypoint", exitOK, firstLine},
-		{"a command has overridden the label", editedFiles(labeled+closed, before, after), diffOldAndNew, exitOK, firstLine},
-		{"namespace-wide policy for the pods", editedFiles(namespaceWide, before, after), diffOldAndNew, exitOK, firstLine},
-		{"open ingress gateway", editedFiles(closed+ingress, before, after), diffOldAndNew, exitOK, firstLine},
+		{"text", masked, diffOldAndNew, exitError, cartIsMasked},
+		{"Markdown", masked, diffOldAndNew + " -o markdown", exitError, incompleteSentence},
+		{"JSON", masked, diffOldAndNew + " -o json", exitError, `"method": "incomplete"`},
+		{"selected target", masked, diffOldAndNew + " --for shop/cart", exitError, cartIsMasked},
+		{"wrong waypoint is named", masked, diffOldAndNew + " --waypoint shop/waypoint", exitError, cartIsMasked},
+		{"a command has overridden the label", editedFiles(labeled+closed, before, after), diffOldAndNew, exitError, cartIsMasked},
+		{"namespace-wide policy for the pods", editedFiles(namespaceWide, before, after), diffOldAndNew, exitError, cartIsMasked},
+		{"open ingress gateway", editedFiles(closed+ingress, before, after), diffOldAndNew, exitError, cartIsMasked},
 		{
 			"policy for a shared waypoint",
 			editedFiles(labeled+closed+after+allowRulesYAML("m", strings.Replace(cartTargetRef, "cart", "mail", 1), "{}"),
 				"", allowRulesYAML("g", waypointTargetRef, getRule)),
-			diffOldAndNew, exitOK, "alone would change decisions for Gateway/shop/waypoint;",
+			diffOldAndNew, exitError, "alone would change decisions for Gateway/shop/waypoint,",
 		},
-		{"one of several variants", withDev(before, before), "diff a b -o json", exitOK, cartIsMasked},
-		{"beside a changed variant", withDev(before, after), "diff a b", exitDenied, "in another variant, which has no decision changes, " + cartIsMasked},
+		{"one of several variants", withDev(before, before), "diff a b -o json", exitError, cartIsMasked},
+		{"beside a changed variant", withDev(before, after), "diff a b", exitError, cartIsMasked},
 
 		{"right waypoint is named", masked, diffOldAndNew + " --waypoint shop/l7", exitDenied, "-> ALLOWED"},
 		{"other target", masked, diffOldAndNew + " --for shop/mail", exitOK, "!alone"},

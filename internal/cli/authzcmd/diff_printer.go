@@ -61,18 +61,13 @@ func (p *diffPrinter) writeJSON(w io.Writer) error {
 		}
 		differences = append(differences, difference{destinationNames(d), protocolOf(d), d.Report, commands, d.Removed})
 	}
-	notCompared := p.describeUncompared()
-	if p.isMaskedResult() {
-		notCompared = append(notCompared, p.describeMaskedChanges())
-	}
 	return encodeJSON(w, struct {
-		Method        string                   `json:"method"`
-		Differences   []difference             `json:"differences"`
-		OldNames      map[string]string        `json:"oldNames,omitempty"`
-		MaskedChanges []string                 `json:"maskedChanges,omitempty"`
-		NotCompared   []string                 `json:"notCompared"`
-		SkippedInput  []policydiff.SkippedFile `json:"skippedInput,omitempty"`
-	}{p.Method, differences, p.OldNames, p.MaskedChanges, notCompared, p.Files.Skipped})
+		Method       string                   `json:"method"`
+		Differences  []difference             `json:"differences"`
+		OldNames     map[string]string        `json:"oldNames,omitempty"`
+		NotCompared  []string                 `json:"notCompared"`
+		SkippedInput []policydiff.SkippedFile `json:"skippedInput,omitempty"`
+	}{p.Method, differences, p.OldNames, p.describeUncompared(), p.Files.Skipped})
 }
 
 func destinationNames(d *policydiff.Difference) (names []string) {

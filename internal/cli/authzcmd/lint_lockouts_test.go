@@ -116,18 +116,13 @@ func TestLintFindsLockoutOfSomePods(t *testing.T) {
 	})
 }
 
-func TestLintReportsNoLockoutThatRestsOnDefaultTrustDomain(t *testing.T) {
+func TestLintJudgesLockoutsInStatedTrustDomain(t *testing.T) {
 	files := filesFromManifests
 	const inCorp = "principals: [corp.example/ns/shop/sa/waypoint]"
 	admitted := files(lockoutMesh, cartPodsAllow(inCorp, ""))
-	other := serviceYAML("mail", "") + allowRulesYAML("mail", "selector: {matchLabels: {app: mail}}", podRuleYAML(fromWaypoint, ""))
 	runCommandCases(t, []commandCase{
-		{"unstated", admitted, lintFile, exitOK, noLockout},
 		{"stated", admitted, lintFile + " --trust-domain corp.example", exitOK, noLockout},
 		{"stated as the default", admitted, lintFile + " --trust-domain cluster.local", exitDenied, lockoutFinding},
-		{"a prefix", files(lockoutNamespace, lockoutCart, cartPodsAllow(`principals: ["corp.example/*"]`, "")), lintFile, exitOK, noLockout},
-		{"the wrong port in any domain", files(lockoutMesh, cartPodsAllow(inCorp, `ports: ["80"]`)), lintFile, exitDenied, lockoutFinding},
-		{"two domains at once", files(lockoutMesh, cartPodsAllow(inCorp, ""), other), lintFile, exitDenied, lockoutFinding},
 		{
 			"no alias at ztunnel", files(lockoutMesh, cartPodsAllow(fromWaypoint, "")), lintFile + " --trust-domain corp.example",
 			exitDenied, "admit corp.example/ns/shop/sa/waypoint",

@@ -87,6 +87,24 @@ func noLogEntriesError(s *traffic.ReadStats) error {
 		"For a JSON log, map its keys with --field")
 }
 
+// checkLogsComplete returns an error if a part of the logs could not be read. Policies that
+// are generated from the rest would deny the requests in that part.
+func checkLogsComplete(s *traffic.ReadStats) error {
+	if err := checkCallsComplete(s); err != nil {
+		return err
+	}
+	if len(s.TruncatedFiles) > 0 {
+		return fmt.Errorf("%s is truncated, so the policies could deny requests that were served; pass a complete copy",
+			s.TruncatedFiles[0])
+	}
+	if s.UnparsedLines > 0 {
+		return fmt.Errorf("%s could not be parsed, so the policies could deny requests that were served; "+
+			"pass the log's format with --format or --field, or remove what is not a request",
+			plural.Count(s.UnparsedLines, "line", "lines"))
+	}
+	return nil
+}
+
 // checkCallsComplete returns an error if the output of "waypoint authz observe"
 // is damaged or partial. Unlike in an access log, each line is a whole caller.
 func checkCallsComplete(s *traffic.ReadStats) error {

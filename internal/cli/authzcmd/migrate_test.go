@@ -40,7 +40,8 @@ func runMigrate(t *testing.T, mesh, outputDir string, args ...string) (string, i
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "mesh.yaml")
 	testutil.WriteFile(t, file, mesh)
-	return runAuthz(t, append([]string{"migrate", file, "-n", "shop", "--output-dir", outputDir}, args...)...)
+	command := []string{"migrate", file, "-n", "shop", "--trust-domain", "cluster.local", "--output-dir", outputDir}
+	return runAuthz(t, append(command, args...)...)
 }
 
 func TestMigrateCommandOutput(t *testing.T) {

@@ -118,3 +118,90 @@ func TestPreflightHasNoClaims(t *testing.T) {
 		{"preflight", files, check + " --header origin:x --header access-control-request-method:GET", exitDenied, "DENY"},
 	})
 }
+
+// TestCheckAndTestAgreeOnMissingFacts verifies that neither command gives a verdict for a
+// request that lacks what decides it, and that both do once it is supplied.
+func TestCheckAndTestAgreeOnMissingFacts(t *testing.T) {
+	allow := func(rule string) string { return policyYAML("p", cartTargetRef+", rules: [{"+rule+"}]") }
+	const onPort = "to: [{operation: {ports: ['81']}}]"
+	namespace := shopNamespaceYAML(useWaypointLabels) + gatewayYAML("waypoint", "istio-waypoint", "")
+	service := func(ports string) string {
+		return namespace + objectYAML("v1", "Service", "cart", "", "selector: {app: cart}, ports: ["+ports+"]")
+	}
+	twoPorts := service("{name: http, port: 80}, {name: http-admin, port: 81}")
+	var cases []commandCase
+	add := func(name, mesh, field, flag string, wantCheck, wantTest int, checkSays, testSays string) {
+		files := map[string]string{
+			"m.yaml":     mesh,
+			"cases.yaml": "cases: [{name: c, for: Service/shop/cart, from: web/front, to: GET /, expect: allow, " + field + "}]",
+		}
+		cases = append(cases,
+			commandCase{"check " + name, files, "check m.yaml --for shop/cart --source web/front " + flag, wantCheck, checkSays},
+			commandCase{"test " + name, files, "test -f m.yaml cases.yaml", wantTest, testSays})
+	}
+	for _, c := range []struct{ name, mesh, field, flag, value string }{
+		{"host", waypointMesh() + allow("to: [{operation: {hosts: [cart]}}]"), "host", "--host", "cart"},
+		{"address", waypointMesh() + allow("from: [{source: {ipBlocks: [10.0.0.0/8]}}]"), "sourceIp", "--source-ip", "10.0.0.1"},
+		{
+			"destination", waypointMesh() + allow("when: [{key: destination.ip, values: [10.0.0.1]}]"),
+			"destinationIp", "--destination-ip", "10.0.0.1",
+		},
+		{"one of two ports", twoPorts + allow(onPort), "port", "--port", "81"},
+		{"port without the Service", allow(onPort), "port", "--port", "81"},
+	} {
+		add(c.name, c.mesh, "", "-o json", exitError, exitDenied, "pass "+c.flag, "set "+c.field+" in the case")
+		add(c.name+" is given", c.mesh, c.field+": "+c.value, c.flag+" "+c.value, exitOK, exitOK, "ALLOW", "1 passed")
+	}
+	add("any host", waypointMesh()+allow("to: [{operation: {hosts: ['*']}}]"), "", "", exitOK, exitOK, "ALLOW", "1 passed")
+	add("every port", twoPorts+allow("to: [{operation: {ports: ['80', '81']}}]"), "", "", exitOK, exitOK, "ALLOW", "1 passed")
+
+	named := service("{name: http, port: 80, targetPort: web}") + policyYAML("pods", cartSelector+", rules: [{"+onPort+"}]")
+	declared := objectYAML("v1", "Pod", "cart", "app: cart", "containers: [{name: app, ports: [{name: web, containerPort: 81}]}]")
+	add("named target port", named, "", "", exitError, exitDenied, "named targetPort", "named targetPort")
+	add("declared target port", named+declared, "", "", exitOK, exitOK, "ALLOW", "1 passed")
+	runCommandCases(t, cases)
+}
+
+// TestPodsDenyWaypointThatCommandEnrolls covers input that lacks the label of a waypoint,
+// and whose pods admit only the client.
+func TestPodsDenyWaypointThatCommandEnrolls(t *testing.T) {
+	mesh := shopNamespaceYAML(ambientLabel) + serviceYAML("cart", "") + cartDeploymentYAML("") +
+		policyYAML("pods", cartSelector+onlyFront)
+	waypoint := gatewayYAML("waypoint", "istio-waypoint", "")
+	files := func(more, script string) map[string]string {
+		return map[string]string{
+			"mesh/m.yaml": mesh + more,
+			"mesh/up.sh":  script + "\n",
+			"cases.yaml":  "cases: [{name: c, for: Service/shop/cart, from: web/front, to: GET /, expect: allow}]",
+		}
+	}
+	const (
+		enroll = "istioctl waypoint apply -n shop --enroll-namespace"
+		check  = "check mesh --for shop/cart --source web/front"
+		lint   = "lint mesh"
+	)
+	runCommandCases(t, []commandCase{
+		{"check", files("", enroll), check, exitError, "DEPENDS"},
+		{"check without a hint", files("", ""), check, exitOK, "ALLOW"},
+		{"test", files("", enroll), "test -f mesh cases.yaml", exitDenied, "--waypoint"},
+		{"lint with a script", files(waypoint, enroll), lint, exitDenied, lockoutFinding},
+		{"lint with a policy for the Service", files(waypoint+policyYAML("p", cartTargetRef+onlyFront), ""), lint, exitDenied, "a command sets it"},
+		{"lint with an unused waypoint", files(waypoint, ""), lint, exitOK, noLockout},
+		{"lint with a script for another Service", files(waypoint, "kubectl label -n shop svc mail istio.io/use-waypoint=waypoint"), lint, exitOK, noLockout},
+	})
+}
+
+func TestHTTPRouteBesideVirtualService(t *testing.T) {
+	closed := objectYAML("v1", "Service", "preview", "", "selector: {app: preview}, ports: [{name: http, port: 80}]") +
+		objectYAML("v1", "Pod", "preview", "app: preview", "") + policyYAML("closed", "selector: {matchLabels: {app: preview}}")
+	virtualService := istioYAML("VirtualService", "cart", "hosts: [cart], http: [{route: [{destination: {host: preview}}]}]")
+	route := httpRouteYAML("open", "kind: Service, group: '', name: cart",
+		"{matches: [{path: {value: /open}}], backendRefs: [{name: cart, port: 80}]}")
+	files := filesFromManifests(waypointMesh(), closed, virtualService, route)
+	const check = "check m.yaml --for shop/cart --source web/front --path "
+	runCommandCases(t, []commandCase{
+		{"the HTTPRoute comes first", files, check + "/open", exitOK, "ALLOW"},
+		{"the VirtualService gets the rest", files, check + "/other", exitDenied, "Workload shop/preview"},
+		{"older Istio", files, check + "/open --istio 1.29", exitError, "on the Istio version"},
+	})
+}

@@ -22,19 +22,23 @@ func TestSuggestRecognizesOutboundClusterOfWaypoint(t *testing.T) {
 	const address = `"downstream_local_address":"10.96.0.10:80",`
 	suggest := func(log string) map[string]string { return map[string]string{"m.yaml": routedMeshYAML(), "log": log} }
 	const command = "suggest -f m.yaml log"
+	fromGateway := line(`"authority":"www.example.com",` + address)
 	runCommandCases(t, []commandCase{
 		{"host and address", suggest(line(`"authority":"front.shop",` + address)), command, exitOK, "name: front-as-seen"},
 		{"only the host", suggest(line(`"authority":"front.shop:80",`)), command, exitOK, "name: front-as-seen"},
-		{"no host", suggest(line(address)), command, exitOK, "policy shop/cart-as-seen does not admit the waypoint shop/waypoint"},
-		{"gateway", suggest(line(`"authority":"www.example.com",` + address)), command, exitOK, "name: cart-as-seen"},
+		{"gateway", suggest(fromGateway + podCallLine(frontPrincipal)), command, exitOK, "name: cart-as-seen"},
+	})
+	const denied = `policy shop/cart-as-seen would deny the waypoint "shop/waypoint"`
+	runMissingWaypointCases(t, "suggest", []missingWaypointCase{
+		{"no host", routedMeshYAML(), line(address), "", exitError, denied},
+		{"only a gateway's log", routedMeshYAML(), fromGateway, "", exitError, denied},
 	})
 }
 
-func TestSuggestWarnsAboutWaypoints(t *testing.T) {
+func TestSuggestAdmitsReportedWaypoints(t *testing.T) {
 	const (
-		denied = "# policy shop/cart-pods-as-seen does not admit the waypoint shop/cart-waypoint, which sends requests to the pods of Service/shop/cart"
-		open   = "# Service/shop/cart gets no policy for its callers, and stays open to every client"
-		moved  = "cluster.local/ns/shop/sa/cart-waypoint"
+		open  = "# Service/shop/cart gets no policy for its callers, and stays open to every client"
+		moved = "cluster.local/ns/shop/sa/cart-waypoint"
 	)
 	gateway, cart := gatewayYAML("waypoint", "istio-waypoint", ""), serviceYAML("cart", "")+cartDeploymentYAML("")
 	labeled := shopNamespaceYAML(useWaypointLabels) + gateway + cart
@@ -45,14 +49,12 @@ func TestSuggestWarnsAboutWaypoints(t *testing.T) {
 	const suggest = "suggest log -f m.yaml"
 	runCommandCases(t, []commandCase{
 		{"chart after a move", files(gateway+cart, movedCall+podCallLine(moved)), suggest, exitOK, moved},
-		{"Namespace's label after a move", files(labeled, movedCall), suggest, exitOK, denied},
-		{"no manifests", files("", movedCall+podCallLine(frontPrincipal)), "suggest log", exitOK, denied},
-		{"ztunnel reports the new waypoint", files(labeled, movedCall+podCallLine(moved)), suggest, exitOK, "!does not admit"},
+		{"ztunnel reports the new waypoint", files(labeled, movedCall+podCallLine(moved)), suggest, exitOK, "name: cart-pods-as-seen"},
 		{
 			"other trust domain", files(labeled, movedCall+podCallLine("corp/ns/shop/sa/cart-waypoint")),
-			suggest + " --trust-domain corp", exitOK, "!does not admit",
+			suggest + " --trust-domain corp", exitOK, "name: cart-pods-as-seen",
 		},
-		{"no move", files(labeled, waypointCallLine), suggest, exitOK, "!does not admit"},
+		{"no move", files(labeled, waypointCallLine), suggest, exitOK, "name: cart-pods-as-seen"},
 
 		{"ztunnel reports only the waypoint", files(unlabeled, fromWaypoint), suggest, exitOK, open},
 		{"without the Namespace", files(cart, podCallLine(moved)), suggest, exitOK, open},

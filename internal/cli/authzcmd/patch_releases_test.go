@@ -1,6 +1,9 @@
 package authzcmd
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func ambientMesh() string {
 	return shopNamespaceYAML("istio.io/dataplane-mode: ambient") + serviceYAML("cart", "") + cartDeploymentYAML("")
@@ -13,7 +16,7 @@ func TestZtunnelPatchReleases(t *testing.T) {
 	const depends = "depends on the patch release"
 	onlyShop := policyYAML("cart", cartSelector+", rules: [{from: [{source: {namespaces: [shop]}}]}]")
 	noWeb := policyYAML("no-web", cartSelector+", action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]")
-	closed := ambientMesh() + onlyShop
+	closed := ambientMesh() + "---\nmeshConfig: {trustDomain: cluster.local}\n" + onlyShop
 	for name, policy := range map[string]string{
 		"empty selector": policyYAML("p", "selector: {}, rules: [{}]"),
 		"mesh-wide":      policyYAML("istio-system/p", "selector: {}, rules: [{}]"),
@@ -23,6 +26,10 @@ func TestZtunnelPatchReleases(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			mesh, addition := filesFromManifests(closed, policy), added(closed, policy)
+			withoutEffect := exitOK
+			if !strings.Contains(policy, "selector: {}") {
+				withoutEffect = exitError // A sidecar would enforce the policy.
+			}
 			runCommandCases(t, []commandCase{
 				{"1.30.10", mesh, check + "1.30.10", exitOK, "ALLOW"},
 				{"1.31.4", mesh, check + "1.31.4", exitDenied, "DENY"},
@@ -30,7 +37,7 @@ func TestZtunnelPatchReleases(t *testing.T) {
 				{"1.32.0", mesh, check + "1.32.0", exitDenied, "DENY"},
 				{"1.32.2", mesh, check + "1.32.2", exitOK, "ALLOW"},
 				{"added in 1.32.2", addition, diffFiles + " --istio 1.32.2", exitDenied, "DENIED -> ALLOWED"},
-				{"added in 1.32.0", addition, diffFiles + " --istio 1.32.0 --for shop/cart", exitOK, "!" + depends},
+				{"added in 1.32.0", addition, diffFiles + " --istio 1.32.0 --for shop/cart", withoutEffect, "!" + depends},
 				{"added in any release", addition, diffFiles, exitError, "--istio 1.32.2"},
 				{"added in 1.32", addition, diffFiles + " --istio 1.32", exitError, depends},
 				{"added in an unknown release", addition, diffFiles + " --istio 1.33.1", exitError, depends},
@@ -38,7 +45,7 @@ func TestZtunnelPatchReleases(t *testing.T) {
 				{"hides another edit", diffSides(closed+policy+noWeb, closed+policy), diffFiles, exitError, depends},
 				{"beside a harmless edit", edited(t, closed+policy, "[shop]", "[shop, shop]"), diffFiles, exitOK, "(proved)"},
 				{"unchanged", added(closed+policy, ""), diffFiles, exitOK, "identical"},
-				{"at a sidecar", added(sidecarMesh()+onlyShop, policy), diffFiles + " --for shop/cart", exitDenied, "(proved)"},
+				{"at a sidecar", added(sidecarMesh()+onlyShop, policy), diffFiles + " --for shop/cart --trust-domain cluster.local", exitDenied, "(proved)"},
 			})
 		})
 	}

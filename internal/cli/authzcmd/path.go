@@ -63,7 +63,7 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 	if out.Decision == undeterminedDecisionLabel {
 		out.Notes = append(out.Notes, evaluation.NextStep(ch.manifests, options, ch.retry(c)))
 	}
-	return out, all, ch.applyUnknownPort(c, out, evaluation, options)
+	return out, all, nil
 }
 
 // pathOptions returns the options for finding the proxies on the request's path.
@@ -125,7 +125,7 @@ func (ch *checker) addPathNotes(out *checkResult, plan *proxypath.Chains) {
 func (ch *checker) evaluateWith(
 	c *cobra.Command, options proxypath.Options,
 ) (*proxypath.AuthzResultsByPath, []proxyChainResult, error) {
-	judge := proxypath.Evaluator{Manifests: ch.manifests, WaypointAddress: ch.waypointAddress}
+	judge := proxypath.Evaluator{Manifests: ch.manifests}
 	plan, err := judge.PossibleProxyPaths(options)
 	if err != nil {
 		return nil, nil, err

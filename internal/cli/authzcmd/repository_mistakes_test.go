@@ -74,7 +74,7 @@ func TestResultWithoutTheWholePicture(t *testing.T) {
 			"ALLOW"},
 		{"port of no use", filesFromManifests(namespace, policyYAML("p", onPort[2:]),
 			policyYAML("d", denyAllSpec[2:])), checkCart, exitDenied, "DENY"},
-		{"only policies", filesFromManifests(policyYAML("p", cartTargetRef+onPort)), checkCart, exitDenied, "DENY"},
+		{"only policies", filesFromManifests(policyYAML("p", cartTargetRef+onPort)), checkCart, exitError, "depends on the port"},
 	})
 }
 

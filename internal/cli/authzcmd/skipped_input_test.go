@@ -80,7 +80,7 @@ func TestReadyAndMigrateCommandsFailIfManifestsWereSkipped(t *testing.T) {
 	testutil.WriteFile(t, "p/hidden.yaml", policyWithFluxVariable("cart", "DENY"))
 	prometheus := httptest.NewServer(http.NotFoundHandler())
 	defer prometheus.Close()
-	for _, command := range []string{"migrate p -n shop", "ready -f p --prometheus " + prometheus.URL} {
+	for _, command := range []string{"migrate p -n shop --trust-domain cluster.local", "ready -f p --prometheus " + prometheus.URL} {
 		c := Command()
 		c.SetArgs(strings.Fields(command))
 		c.SetOut(io.Discard)

@@ -1,9 +1,11 @@
 package authzcmd
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -39,14 +41,23 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 			portIsKnown:      true,
 		}
 		cc.meshFile = cc.writeInputFile("mesh.yaml", text)
-		check, code := runCommandAndDecodeCheckResult(t,
-			append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(cc.meshFile, q)...))
+		runCheck := func() (*checkResult, int) {
+			return runCommandAndDecodeCheckResult(t,
+				append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(cc.meshFile, cc.generatedRequest)...))
+		}
+		check, code := runCheck()
+		if dependsOnMissingFact(check) {
+			q := &cc.generatedRequest
+			q.Port = cmp.Or(q.Port, 80)
+			q.SourceIP = cmp.Or(q.SourceIP, netip.MustParseAddr("10.0.0.1"))
+			check, code = runCheck()
+		}
 		if code == exitError && check.Decision == "" {
 			// check cannot evaluate this request, for example because its
 			// target is unclear.
 			continue
 		}
-		if dependsOnAddress(check) {
+		if dependsOnMissingFact(check) {
 			continue // The others take the request as it is stated.
 		}
 		cc.wantDecision = check.Decision
@@ -62,10 +73,14 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 			counts["diff"]++
 		}
 		// These commands assume that policies are enforced, which settles some cases.
-		if cc.wantDecision == "DEPENDS" {
-			cc.wantDecision = cc.enforcedDecision
+		isOpen := cc.wantDecision == "DEPENDS"
+		if isOpen {
+			cc.wantDecision = cc.testedDecision
 		}
 		cc.checkTestSubcommandAgrees()
+		if isOpen {
+			cc.wantDecision = cc.enforcedDecision
+		}
 		if cc.checkReplaySubcommandAgrees() {
 			counts["replay"]++
 		}
@@ -85,8 +100,9 @@ type subcommandConsistencyCase struct {
 	randomSeed                            uint64
 	dir, meshYAML, meshFile, wantDecision string
 	generatedRequest                      meshgen.RequestWithDestination
-	// enforcedDecision is the decision with the option AssumeEnforced.
-	enforcedDecision string
+	// enforcedDecision is the decision with the option AssumeEnforced, and
+	// testedDecision is the one with FollowsAllHints as well.
+	enforcedDecision, testedDecision string
 	// portIsKnown is true if the request selects a port of the Service
 	// unambiguously, or if the Service is not in the input.
 	portIsKnown bool
@@ -131,6 +147,9 @@ func (cc *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 	}
 	enforced, _ := answer.OverallDecision()
 	cc.enforcedDecision = string(enforced)
+	options.FollowsAllHints = true
+	tested, _ := testutil.Must(judge.Evaluate(options, &cc.generatedRequest.Query)).OverallDecision()
+	cc.testedDecision = string(tested)
 }
 
 // checkPolicyfilePackageAgrees verifies that package policyfile, which lets a
@@ -270,7 +289,7 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 	before := cc.writeInputFile("before.yaml", cc.meshYAML[:cut])
 	previous, _ := runCommandAndDecodeCheckResult(cc.t,
 		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, cc.generatedRequest)...))
-	if previous.Decision == "" || dependsOnAddress(previous) {
+	if previous.Decision == "" || dependsOnMissingFact(previous) {
 		return false // without the policy, the target is unknown
 	}
 	out, code := runForStdout(cc.t, "diff", "-o", "json", "--limit", "500", "--for", cc.generatedRequest.TargetResource,
@@ -301,7 +320,7 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 				// diff must say if it has more cases than check, which only add to DEPENDS.
 				isExplained = isExplained || (want == "DEPENDS" && strings.Contains(out, assumesWaypoint))
 				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
-					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want && !dependsOnAddress(r) && !isExplained {
+					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want && !dependsOnMissingFact(r) && !isExplained {
 					cc.failWithDecisionMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
 				}
 			}
@@ -316,7 +335,8 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 	return true
 }
 
-// dependsOnAddress reports whether an address that the command line lacks decides r.
-func dependsOnAddress(r *checkResult) bool {
-	return strings.HasPrefix(r.Reason, "the decision depends on the ") && strings.HasSuffix(r.Reason, "'s address")
+// dependsOnMissingFact reports whether a port or an address that the command line lacks decides r.
+func dependsOnMissingFact(r *checkResult) bool {
+	namesFact := strings.HasSuffix(r.Reason, "'s address") || strings.HasSuffix(r.Reason, " the port")
+	return strings.HasPrefix(r.Reason, "the decision depends on the ") && namesFact
 }

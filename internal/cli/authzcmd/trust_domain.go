@@ -4,9 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // checkTrustDomainFlag returns an error if a value of --trust-domain is not a
@@ -20,47 +19,18 @@ func checkTrustDomainFlag(domains []string) error {
 	return nil
 }
 
-// foreignPrincipal returns the first [manifest.Set.ForeignPrincipal] of variants.
-func foreignPrincipal(variants []manifest.OverlayManifests) string {
-	for _, v := range variants {
-		if principal := v.ForeignPrincipal(); principal != "" {
-			return principal
-		}
-	}
-	return ""
-}
-
-// describeAssumedTrustDomain returns the line for an input whose policies name
-// principal, which contradicts the default trust domain.
-func describeAssumedTrustDomain(principal string) string {
-	return fmt.Sprintf("the trust domain is assumed to be %s, but a policy names %s; state the mesh's domain with --trust-domain",
-		manifest.DefaultTrustDomain, quoteIfUnprintable(principal))
-}
-
-// noteAssumedTrustDomain prints one note if the policies contradict the default trust
-// domain. They may name a federated mesh, so the command continues.
-func (in *inputFlags) noteAssumedTrustDomain(cmd *cobra.Command, variants []manifest.OverlayManifests) {
-	if in.omitTrustDomainNote {
-		return
-	}
-	if principal := foreignPrincipal(variants); principal != "" {
-		fmt.Fprintln(cmd.ErrOrStderr(), "note:", describeAssumedTrustDomain(principal))
-		in.omitTrustDomainNote = true
-	}
-}
-
-// requireTrustDomain returns an error if the policies of set contradict the default
-// trust domain. It is for the commands that write a waypoint's identity into a policy.
-func requireTrustDomain(set *manifest.Set) error {
-	if principal := set.ForeignPrincipal(); principal != "" {
-		return unstatedTrustDomainError("a policy names", principal)
+// checkObservedClient returns an error if a client's identity, taken from a log or from
+// metrics, contradicts the trust domain that is assumed for set, which may be nil.
+func checkObservedClient(set *manifest.Set, identity string) error {
+	if client := istioname.TrimScheme(identity); set != nil && set.IsForeign(client) {
+		return unstatedTrustDomainError("the traffic has the client", client)
 	}
 	return nil
 }
 
 // unstatedTrustDomainError asks for the trust domain. source says where principal was found.
 func unstatedTrustDomainError(source, principal string) error {
-	return fmt.Errorf("%s %s, but the input does not state the mesh's trust domain, and policies for the wrong one deny every request; "+
+	return fmt.Errorf("%s %s, but the input does not state the mesh's trust domain; "+
 		"pass it in --trust-domain, even if it is %s",
 		source, quoteIfUnprintable(principal), manifest.DefaultTrustDomain)
 }

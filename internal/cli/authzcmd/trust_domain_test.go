@@ -11,9 +11,9 @@ func admitting(principals ...string) string {
 	return ", rules: [{from: [{source: {principals: ['" + strings.Join(principals, "', '") + "']}}]}]"
 }
 
-// TestOtherTrustDomainIsNamed verifies which policies cast doubt on the default trust
-// domain, and that the commands then print one line and keep their exit codes.
-func TestOtherTrustDomainIsNamed(t *testing.T) {
+// TestOtherTrustDomainMustBeStated verifies which policies cast doubt on the default trust
+// domain, and that the commands then ask for it.
+func TestOtherTrustDomainMustBeStated(t *testing.T) {
 	const corpWaypoint = "corp.example/ns/shop/sa/waypoint"
 	mesh := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "") + cartDeploymentYAML("") +
 		gatewayYAML("waypoint", "istio-waypoint", "")
@@ -22,7 +22,7 @@ func TestOtherTrustDomainIsNamed(t *testing.T) {
 	condition := policyYAML("pods", cartSelector+", rules: [{when: [{key: source.principal, values: ["+corpWaypoint+"]}]}]")
 	for _, c := range []struct {
 		name, input, flags string
-		wantLine           bool
+		asks               bool
 	}{
 		{"waypoint", mesh + atPods(corpWaypoint), "", true},
 		{"waypoint in a condition", mesh + condition, "", true},
@@ -31,15 +31,16 @@ func TestOtherTrustDomainIsNamed(t *testing.T) {
 		{"prefix", mesh + atWaypoint("corp.example/ns/shop/*"), "", true},
 		{"only policies", atWaypoint("corp.example/ns/shop/sa/web"), "", true},
 		{"MeshConfig without a domain", mesh + atPods(corpWaypoint) + "---\nmeshConfig: {rootNamespace: istio-system}\n", "", true},
+		{"both domains", mesh + atPods(corpWaypoint, shopWaypointPrincipal), "", true},
+		{"another namespace", mesh + atWaypoint("partner.example/ns/billing/sa/waypoint"), "", true},
+		{"whole domain", mesh + atWaypoint("partner.example/*"), "", true},
+		{"suffix", mesh + atWaypoint("*.example/ns/web/sa/front"), "", true},
+		{"trustDomains", mesh + policyYAML("cart", cartTargetRef+", rules: [{from: [{source: {trustDomains: [corp.example]}}]}]"), "", true},
 
 		{"flag", mesh + atPods(corpWaypoint), "--trust-domain corp.example", false},
 		{"flag with the default", mesh + atPods(corpWaypoint), "--trust-domain cluster.local", false},
 		{"MeshConfig", mesh + atPods(corpWaypoint) + "---\nmeshConfig: {trustDomain: corp.example}\n", "", false},
 		{"alias", mesh + atPods(corpWaypoint) + "---\nmeshConfig: {trustDomainAliases: [corp.example]}\n", "", false},
-		{"both domains", mesh + atPods(corpWaypoint, shopWaypointPrincipal), "", false},
-		{"federated namespace", mesh + atWaypoint("partner.example/ns/billing/sa/waypoint"), "", false},
-		{"federated account", mesh + atWaypoint("partner.example/ns/shop/sa/billing"), "", false},
-		{"federated mesh", mesh + atWaypoint("partner.example/*"), "", false},
 		{"any domain", mesh + atPods("*/ns/shop/sa/waypoint"), "", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -57,11 +58,10 @@ func TestOtherTrustDomainIsNamed(t *testing.T) {
 				args := strings.Fields(command + " " + c.flags)
 				out, code := runAuthz(t, args...)
 				out += runForStderr(args...)
-				lines := strings.Count(out, "--trust-domain")
-				if (c.wantLine && lines != 1) || (!c.wantLine && lines != 0) {
-					t.Errorf("%s names the flag %d times, want once = %t:\n%s", command, lines, c.wantLine, out)
+				if asks := strings.Contains(out, "pass it in --trust-domain"); asks != c.asks {
+					t.Errorf("%s asks for the domain: %t, want %t:\n%s", command, asks, c.asks, out)
 				}
-				if code == exitError && !strings.HasPrefix(command, "check") {
+				if (code == exitError) != c.asks {
 					t.Errorf("%s exits with %d:\n%s", command, code, out)
 				}
 			}
@@ -69,31 +69,30 @@ func TestOtherTrustDomainIsNamed(t *testing.T) {
 	}
 }
 
-func TestDiffProvesNothingPlainlyInAnAssumedTrustDomain(t *testing.T) {
-	const assuming = "assuming that the trust domain is cluster.local"
+func TestDiffPrintsCommandsWithTrustDomain(t *testing.T) {
 	mesh := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "") + cartDeploymentYAML("") +
 		gatewayYAML("waypoint", "istio-waypoint", "") +
 		policyYAML("pods", cartSelector+admitting("corp.example/ns/shop/sa/waypoint"))
-	files := map[string]string{
-		"old.yaml": mesh + policyYAML("cart", cartTargetRef+admitting("corp.example/ns/web/sa/front")),
-		"new.yaml": mesh + policyYAML("cart", cartTargetRef+", rules: [{}]"),
-	}
-	scrape := policyYAML("scrape", cartSelector+", rules: [{to: [{operation: {ports: ['9090']}}]}]")
-	files["scrape.yaml"] = files["new.yaml"] + scrape
-	files["same.yaml"] = files["old.yaml"] + policyYAML("nothing", cartTargetRef)
+	files := editedFiles(mesh, policyYAML("cart", cartTargetRef+onlyFront), policyYAML("cart", cartTargetRef+", rules: [{}]"))
+	const diff = diffOldAndNew + " --trust-domain corp.example"
 	runCommandCases(t, []commandCase{
-		{"text", files, "diff old.yaml same.yaml", exitOK, "(proved, " + assuming + ")"},
-		{"another change", files, "diff old.yaml scrape.yaml", exitDenied, "(proved, " + assuming + ")"},
-		{"Markdown", files, "diff old.yaml same.yaml -o markdown", exitOK, "found, **" + assuming},
-		{"JSON", files, "diff old.yaml new.yaml -o json", exitOK, "--trust-domain"},
-		{"flag", files, "diff old.yaml new.yaml --trust-domain corp.example", exitDenied, "1 decision change found (proved)"},
-		{"printed command", files, "diff old.yaml new.yaml --trust-domain corp.example", exitDenied, "--trust-domain corp.example"},
+		{"result", files, diff, exitDenied, "1 decision change found (proved)"},
+		{"printed command", files, diff, exitDenied, "--trust-domain corp.example"},
+	})
+}
+
+func TestReplayAsksForTrustDomain(t *testing.T) {
+	mesh := waypointMesh() + policyYAML("cart", cartTargetRef+onlyFront)
+	log := strings.Replace(waypointLogLine("cart"), "spiffe://cluster.local", "spiffe://corp.example", 1)
+	runMissingWaypointCases(t, "replay", []missingWaypointCase{
+		{"unstated", mesh, log, "", exitError, "pass it in --trust-domain"},
+		{"the mesh's own", mesh, log, "--trust-domain corp.example", exitOK, "1 allowed"},
+		{"federated", mesh, log, "--trust-domain cluster.local", exitDenied, "1 denied"},
 	})
 }
 
 func TestSuggestAsksForTrustDomain(t *testing.T) {
 	const asks = "pass it in --trust-domain"
-	plain := shopNamespaceYAML(ambientLabel) + serviceYAML("cart", "") + cartDeploymentYAML("")
 	mesh := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "") + cartDeploymentYAML("")
 	from := func(client string) string { return strings.Replace(waypointLogLine("cart"), frontPrincipal, client, 1) }
 	corpLog, defaultLog := from("corp.example/ns/web/sa/front"), from(frontPrincipal)
@@ -107,14 +106,11 @@ func TestSuggestAsksForTrustDomain(t *testing.T) {
 
 		{"flag", mesh, corpLog, "--trust-domain corp.example", exitOK, "- corp.example/ns/shop/sa/waypoint"},
 		{"only federated clients", mesh, corpLog, "--trust-domain cluster.local", exitOK, "- " + shopWaypointPrincipal},
-		{"some federated clients", mesh, corpLog + defaultLog, "", exitOK, "- " + shopWaypointPrincipal},
 		{"MeshConfig", mesh + "---\nmeshConfig: {trustDomain: corp.example}\n", corpLog, "", exitOK, "- corp.example/ns/shop/sa/waypoint"},
-		{"no waypoint to name", plain, podCallLine("corp.example/ns/web/sa/front"), "", exitOK, "- corp.example/ns/web/sa/front"},
 	})
 }
 
-func TestMigrateNamesTrustDomain(t *testing.T) {
-	const assumes = "The trust domain is assumed to be cluster.local"
+func TestMigrateAsksForTrustDomain(t *testing.T) {
 	sidecars := func(client string) string {
 		rule := ", rules: [{from: [{source: {principals: [" + client + "]}}], to: [{operation: {methods: [GET]}}]}]"
 		return shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") + cartDeploymentYAML("") +
@@ -127,9 +123,8 @@ func TestMigrateNamesTrustDomain(t *testing.T) {
 	}{
 		{"local account", "corp.example/ns/shop/sa/default", "", exitError, "pass it in --trust-domain"},
 		{"flag", "corp.example/ns/shop/sa/default", "--trust-domain corp.example", exitOK, "(corp.example/ns/shop/sa/waypoint)"},
-		{"no evidence", frontPrincipal, "", exitDenied, assumes},
-		{"no evidence in JSON", frontPrincipal, "-o json", exitDenied, `"assumedTrustDomain": "cluster.local"`},
-		{"federated client", "partner.example/ns/billing/sa/api", "", exitDenied, assumes},
+		{"no evidence", frontPrincipal, "", exitError, "pass the mesh's domain in --trust-domain"},
+		{"stated as the default", frontPrincipal, "--trust-domain cluster.local", exitDenied, "(" + shopWaypointPrincipal + ")"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())

@@ -1,0 +1,273 @@
+package proxypath
+
+import (
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+)
+
+// Every real request has a host, ports and addresses. If a query lacks one of them, this
+// file tries the values that the policies tell apart.
+
+// A Fact names something that is true of every real request, but that a query may lack.
+type Fact string
+
+// The facts that [Evaluator.FindMissingFacts] looks for.
+const (
+	Host               Fact = "the host"
+	ClientAddress      Fact = "the client's address"
+	DestinationAddress Fact = "the destination address"
+	Port               Fact = "the port"
+	WaypointAddress    Fact = "the waypoint's address"
+	TargetPort         Fact = "the number of the Service's named targetPort"
+)
+
+// A MissingFact is a fact that the policies test, with the values that it may have.
+type MissingFact struct {
+	Fact
+	Values []string
+}
+
+// MissingFacts lists the facts that one query lacks.
+type MissingFacts []MissingFact
+
+// FindMissingFacts returns the facts that q lacks, and that a policy on one of the paths
+// in a tests. a is the result for q. clientAddresses, if known, are those of its client.
+func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clientAddresses []netip.Addr) MissingFacts {
+	var all, direct, atWaypoint, behindWaypoint, withoutPort, withoutTargetPort []dnf.Constraint
+	var waypoints []string
+	seesForwardedFor := q.ForwardedFor().IsValid()
+	for _, r := range slices.Concat(a.Results...) {
+		tested := e.constraintsAt(&r)
+		all = append(all, tested...)
+		if seen := r.ToRequestAsReceived(*q); (seen.AtGateway || seen.IsTCPConnection) && len(tested) > 0 {
+			seesForwardedFor = false
+		}
+		if r.WaypointIdentity != "" {
+			behindWaypoint = append(behindWaypoint, tested...)
+			waypoints = append(waypoints, r.WaypointIdentity)
+		} else {
+			direct = append(direct, tested...)
+		}
+		if r.Enforcer == istio.ByWaypoint {
+			atWaypoint = append(atWaypoint, tested...)
+		} else if r.Port == 0 && e.hasNamedTargetPort(a) {
+			withoutTargetPort = append(withoutTargetPort, tested...)
+		}
+		if a.DestinationPort == 0 {
+			withoutPort = append(withoutPort, tested...)
+		}
+	}
+	var facts MissingFacts
+	if q.Host == "" && !a.IsPlainTCP {
+		facts.add(Host, witness.Hosts(all))
+	}
+	if !q.SourceIP.IsValid() {
+		facts.add(ClientAddress, sourceAddresses(q, direct, seesForwardedFor, clientAddresses))
+	}
+	if !q.DestinationIP.IsValid() {
+		facts.add(DestinationAddress, formatAddresses(witness.Addresses(atWaypoint, dnf.DestinationIP)))
+	}
+	facts.add(WaypointAddress, sourceAddresses(q, behindWaypoint, seesForwardedFor, e.Manifests.AddressesOf(waypoints...)))
+	// An unknown port matches every DENY rule and no ALLOW rule, so it cannot cause an ALLOW.
+	if decision, _ := a.PolicyDecision(); decision == Deny || decision == DelegateToProvider {
+		facts.add(Port, e.destinationPorts(a, withoutPort))
+		facts.add(TargetPort, portsToTry(withoutTargetPort))
+	}
+	return facts
+}
+
+// FindMissingFactsAt is like [Evaluator.FindMissingFacts] for a single proxy that sees the
+// client, knows the port, and enforces policies.
+func FindMissingFactsAt(policies []istio.Policy, q *query.Query) (facts MissingFacts) {
+	tested := constraintsOf(policies)
+	if q.Host == "" && !q.IsTCPConnection {
+		facts.add(Host, witness.Hosts(tested))
+	}
+	if !q.SourceIP.IsValid() {
+		facts.add(ClientAddress, sourceAddresses(q, tested, q.ForwardedFor().IsValid() && !q.IsTCPConnection, nil))
+	}
+	if !q.DestinationIP.IsValid() {
+		facts.add(DestinationAddress, formatAddresses(witness.Addresses(tested, dnf.DestinationIP)))
+	}
+	return facts
+}
+
+func (facts *MissingFacts) add(f Fact, values []string) {
+	if len(values) > 0 {
+		*facts = append(*facts, MissingFact{f, values})
+	}
+}
+
+// constraintsAt returns the conditions on facts in the policies of the proxy of r.
+func (e *Evaluator) constraintsAt(r *ProxyResult) []dnf.Constraint {
+	if !r.Rules.hasConstraints {
+		isForOthers := func(p istio.Policy) bool { return !r.Target.IsSelectedBy(p.Namespace, p.Spec) }
+		r.Rules.constraints = constraintsOf(slices.DeleteFunc(e.Manifests.PoliciesFor(&r.Target.Target), isForOthers))
+		r.Rules.hasConstraints = true
+	}
+	return r.Rules.constraints
+}
+
+// constraintsOf returns the conditions on facts in policies.
+func constraintsOf(policies []istio.Policy) (all []dnf.Constraint) {
+	kinds := []dnf.AttributeKind{dnf.Host, dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP, dnf.Port}
+	for _, rule := range dnf.ExpandRules(policies) {
+		for _, c := range rule.Constraints {
+			if slices.Contains(kinds, c.Attribute.Kind) {
+				all = append(all, c)
+			}
+		}
+	}
+	return all
+}
+
+// sourceAddresses returns the addresses to try for the peer of the proxies that test the
+// given constraints. Those are the known ones, if there are any.
+func sourceAddresses(q *query.Query, tested []dnf.Constraint, seesForwardedFor bool, known []netip.Addr) []string {
+	kinds := []dnf.AttributeKind{dnf.SourceIP}
+	if !q.RemoteIP.IsValid() && !seesForwardedFor {
+		kinds = append(kinds, dnf.RemoteIP)
+	}
+	possible := witness.Addresses(tested, kinds...)
+	if possible != nil && known != nil {
+		possible = known
+	}
+	return formatAddresses(possible)
+}
+
+func formatAddresses(all []netip.Addr) (texts []string) {
+	for _, a := range all {
+		texts = append(texts, a.String())
+	}
+	return texts
+}
+
+// hasNamedTargetPort reports whether the pods' port may be unknown although the client's
+// port is known.
+func (e *Evaluator) hasNamedTargetPort(a *AuthzResultsByPath) bool {
+	return a.DestinationPort != 0 || slices.ContainsFunc(e.Manifests.Ports(a.Destination), func(p istio.Port) bool {
+		return e.Manifests.PodPort(a.Destination, p.Number, &istio.Workload{}) == 0
+	})
+}
+
+// destinationPorts returns the ports of the destination of a, or else those to try. It
+// returns nil if no port is tested.
+func (e *Evaluator) destinationPorts(a *AuthzResultsByPath, tested []dnf.Constraint) []string {
+	ports := portsToTry(tested)
+	var declared []string
+	for _, p := range e.Manifests.Ports(a.Destination) {
+		if p.HTTP || a.IsPlainTCP {
+			declared = append(declared, strconv.Itoa(int(p.Number)))
+		}
+	}
+	for _, port := range a.listenerPorts {
+		declared = append(declared, strconv.Itoa(int(port)))
+	}
+	if ports != nil && declared != nil {
+		return declared
+	}
+	return ports
+}
+
+// portsToTry returns the ports that the constraints name, and one that they do not. It
+// returns nil if they name none.
+func portsToTry(tested []dnf.Constraint) (ports []string) {
+	for _, c := range tested {
+		if c.Attribute.Kind == dnf.Port {
+			ports = slices.Concat(ports, c.Values, c.NotValues)
+		}
+	}
+	if ports == nil {
+		return nil
+	}
+	slices.Sort(ports)
+	other := 80
+	for slices.Contains(ports, strconv.Itoa(other)) {
+		other++
+	}
+	return append(slices.Compact(ports), strconv.Itoa(other))
+}
+
+// Apply returns q with a value for each of the facts. indexes select among their Values.
+func (facts MissingFacts) Apply(q query.Query, indexes []int) query.Query {
+	for i, f := range facts {
+		value := f.Values[indexes[i]]
+		port, _ := strconv.ParseUint(value, 10, 16) //nolint:errcheck // An invalid port stays unknown.
+		switch f.Fact {
+		case Host:
+			q.Host = value
+		case ClientAddress:
+			q.SourceIP = netip.MustParseAddr(value)
+		case DestinationAddress:
+			q.DestinationIP = netip.MustParseAddr(value)
+		case WaypointAddress:
+			q.WaypointIP = netip.MustParseAddr(value)
+		case Port:
+			q.Port = uint16(port)
+		case TargetPort:
+			q.TargetPort = uint16(port)
+		}
+	}
+	return q
+}
+
+// maxTrials limits the combinations of values that are evaluated, to about a second.
+const maxTrials = 20_000
+
+// Try decides q for all combinations of values. It returns the indexes of the facts that
+// change the outcome, and for each outcome one combination for [MissingFacts.Apply].
+func (facts MissingFacts) Try(
+	q query.Query, decide func(query.Query) (outcome string, err error),
+) (deciding []int, examples [][]int, err error) {
+	var outcomes []string
+	indexes := make([]int, len(facts))
+	for n := range maxTrials {
+		rest := n
+		for i, f := range facts {
+			indexes[i] = rest % len(f.Values)
+			rest /= len(f.Values)
+		}
+		if rest > 0 {
+			return deciding, examples, nil
+		}
+		outcome, err := decide(facts.Apply(q, indexes))
+		if err != nil {
+			return nil, nil, err
+		}
+		if !slices.Contains(outcomes, outcome) {
+			examples = append(examples, slices.Clone(indexes))
+		}
+		outcomes = append(outcomes, outcome)
+		// The trial that differs only by the previous value of a fact is stride earlier.
+		stride := 1
+		for i, f := range facts {
+			if indexes[i] > 0 && outcomes[n-stride] != outcome && !slices.Contains(deciding, i) {
+				deciding = append(deciding, i)
+			}
+			stride *= len(f.Values)
+		}
+	}
+	deciding = nil
+	for i := range facts { // Any of them may decide one of the other combinations.
+		deciding = append(deciding, i)
+	}
+	return deciding, examples, nil
+}
+
+// Outcome evaluates q, and returns a text that is equal for requests with equal decisions.
+func (e *Evaluator) Outcome(o Options, q *query.Query) (string, error) {
+	result, err := e.Evaluate(o, q)
+	if err != nil {
+		return "", err
+	}
+	if decision, _ := result.PolicyDecision(); decision != DependsOnProxyPath {
+		return string(decision), nil
+	}
+	return result.DescribeOutcomes(), nil
+}
