@@ -312,7 +312,7 @@ ARCH ?= $(shell go env GOARCH)
 image: ## Build an OCI image tarball without a container engine; options: ARCH=arm64, PUSH=REGISTRY/NAME:TAG
 	GOOS=linux GOARCH=$(ARCH) go build -ldflags '$(LDFLAGS)' -o $(BIN)/image/pilot-agent ./cmd/waypoint
 	go run ./charts/image -binary $(BIN)/image/pilot-agent -platform linux/$(ARCH) -out $(BIN)/waypoint-image.tar \
-		$(if $(PUSH),-push -tag '$(PUSH)',-tag gowaypoint/waypoint:$(VERSION))
+		$(if $(PUSH),-push -tag '$(PUSH)',-tag localhost/gowaypoint/waypoint:$(VERSION))
 
 # The platforms to build, separated by commas. A real release leaves this empty
 # and builds all of them.

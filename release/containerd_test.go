@@ -56,7 +56,7 @@ disabled_plugins = ["io.containerd.grpc.v1.cri"]
 	if err != nil {
 		t.Fatalf("ctr images import failed: %v\n%v", err, out)
 	}
-	list, err := ctr("images", "ls", "name==docker.io/gowaypoint/waypoint:"+version)
+	list, err := ctr("images", "ls", "name==localhost/gowaypoint/waypoint:"+version)
 	if err != nil || !strings.Contains(list, "linux/"+strings.Join(linuxArchitectures(releasedTargets(t)), ",linux/")) {
 		t.Errorf("ctr images ls = %s, %v, want every released architecture", list, err)
 	}

@@ -67,7 +67,7 @@ func TestImageLoadsAndRuns(t *testing.T) {
 			}
 			for source, dir := range map[string]string{
 				"the index":        skopeoCopy("oci-archive:"+archive, "--override-arch", arch),
-				"a docker archive": skopeoCopy("docker-archive:" + archive + ":docker.io/gowaypoint/waypoint:" + tag),
+				"a docker archive": skopeoCopy("docker-archive:" + archive + ":localhost/gowaypoint/waypoint:" + tag),
 			} {
 				err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m)
 				if err != nil || len(m.Layers) != 1 {

@@ -180,7 +180,7 @@ func (r *releaseBuilder) buildBinaries(ctx context.Context) error {
 
 func (r *releaseBuilder) writeImage(ctx context.Context) error {
 	args := []string{
-		"go", "run", "-trimpath", "./charts/image", "-tag", "gowaypoint/waypoint:" + r.version, "-out",
+		"go", "run", "-trimpath", "./charts/image", "-tag", "localhost/gowaypoint/waypoint:" + r.version, "-out",
 		r.artifactPath("image.tar"),
 	}
 	// Docker's older image store gives the name to the last image. Put amd64

@@ -45,7 +45,7 @@ func (mt *meshTest) testUpgradeGuide(ctx context.Context, t *testing.T) {
 		u := mt.startUpgradeTest(ctx, t, "upgrade-switch", "")
 		gateway := testutil.ReadFile(t, "../../docs/examples/waypoint.yaml")
 		mt.applyManifests(ctx, t, strings.NewReplacer(
-			"namespace: shop", "namespace: "+u.namespace, "gowaypoint/waypoint", documentedRepository).Replace(gateway))
+			"namespace: shop", "namespace: "+u.namespace, "localhost/gowaypoint/waypoint", documentedRepository).Replace(gateway))
 		u.follow(ctx, t, "kubectl label namespace shop istio.io/use-waypoint=waypoint", "")
 		u.expectBuild(ctx, t, status, installedVersion)
 

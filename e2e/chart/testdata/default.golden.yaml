@@ -46,7 +46,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: istio-proxy
-          image: "gowaypoint/waypoint:0.1.0"
+          image: "localhost/gowaypoint/waypoint:0.1.0"
           imagePullPolicy: IfNotPresent
           # Port 15008 is not declared. kube-proxy does not need it, and ztunnel finds it through the Service.
           ports:
@@ -269,8 +269,7 @@ metadata:
 ---
 # NOTES
 # Waypoint shop/waypoint (for: service) runs as service account waypoint.
-#   WARNING: the image gowaypoint/waypoint is not published. Load it onto every node yourself, or set
-#   defaults.image.repository to a registry of your own. Otherwise the nodes try to pull that name.
+#   No registry serves localhost/gowaypoint/waypoint. Load it onto every node, or set defaults.image.repository.
 #   Wait until it is ready:
 #     kubectl -n shop rollout status deployment/waypoint --timeout=2m
 #   To send traffic through it, label the namespace or a Service:

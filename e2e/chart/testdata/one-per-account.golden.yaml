@@ -48,7 +48,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: istio-proxy
-          image: "gowaypoint/waypoint:0.1.0"
+          image: "localhost/gowaypoint/waypoint:0.1.0"
           imagePullPolicy: IfNotPresent
           # Port 15008 is not declared. kube-proxy does not need it, and ztunnel finds it through the Service.
           ports:
@@ -253,7 +253,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: istio-proxy
-          image: "gowaypoint/waypoint:0.1.0"
+          image: "localhost/gowaypoint/waypoint:0.1.0"
           imagePullPolicy: IfNotPresent
           # Port 15008 is not declared. kube-proxy does not need it, and ztunnel finds it through the Service.
           ports:
@@ -558,8 +558,7 @@ metadata:
 ---
 # NOTES
 # Waypoint bookinfo/reviews-waypoint (for: workload) runs as service account reviews-waypoint.
-#   WARNING: the image gowaypoint/waypoint is not published. Load it onto every node yourself, or set
-#   defaults.image.repository to a registry of your own. Otherwise the nodes try to pull that name.
+#   No registry serves localhost/gowaypoint/waypoint. Load it onto every node, or set defaults.image.repository.
 #   Wait until it is ready:
 #     kubectl -n bookinfo rollout status deployment/reviews-waypoint --timeout=2m
 #   To use it for service account reviews, label that account's pods. List their Deployments:
@@ -571,8 +570,7 @@ metadata:
 #     kubectl -n bookinfo logs -l gateway.networking.k8s.io/gateway-name=reviews-waypoint --prefix
 # 
 # Waypoint bookinfo/ratings-waypoint (for: all) runs as service account ratings-proxy.
-#   WARNING: the image gowaypoint/waypoint is not published. Load it onto every node yourself, or set
-#   defaults.image.repository to a registry of your own. Otherwise the nodes try to pull that name.
+#   No registry serves localhost/gowaypoint/waypoint. Load it onto every node, or set defaults.image.repository.
 #   Wait until it is ready:
 #     kubectl -n bookinfo rollout status deployment/ratings-waypoint --timeout=2m
 #   To use it for service account ratings, label that account's pods. List their Deployments:
