@@ -135,7 +135,7 @@ func TestSmallUnreadBodyKeepsConnection(t *testing.T) {
 		body       int
 		keep       bool
 	}{
-		{"small", "Content-Length: 30000", 30000, true},
+		{"small", "Content-Length: 1000", 1000, true},
 		{"big", "Content-Length: 300000", 300000, false},
 		{"never sent", "Content-Length: 10", 5, false},
 	} {
@@ -148,12 +148,12 @@ func TestSmallUnreadBodyKeepsConnection(t *testing.T) {
 				close(sent)
 			}()
 			if c.keep {
-				<-sent // the server waits only briefly for the body
+				<-sent // the body must arrive with the headers
 			}
 			ended := startServer(local, Options{}, respondOK)
 			r := bufio.NewReader(peer)
-			if resp := readResponseFrom(t, r, "POST"); resp.StatusCode != http.StatusOK {
-				t.Errorf("POST status = %v, want 200", resp.Status)
+			if resp := readResponseFrom(t, r, "POST"); resp.StatusCode != http.StatusOK || resp.Close == c.keep {
+				t.Errorf("POST status = %v with Close = %t, want 200 with %t", resp.Status, resp.Close, !c.keep)
 			}
 			if !c.keep {
 				if err := waitForServer(t, ended); err != nil {

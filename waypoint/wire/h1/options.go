@@ -76,12 +76,6 @@ const (
 	// thousand times its size (CVE-2023-39326).
 	maxChunkOverhead = 16 << 10
 
-	// maxBodyDrainBytes is how many bytes of an unread request body are
-	// discarded to keep the connection open. It is roughly the amount that a
-	// client has in flight when the response reaches it. Beyond that, a new
-	// connection is cheaper.
-	maxBodyDrainBytes = 64 << 10
-
 	// bodyDrainTimeout limits how long discarding a request body may take. It
 	// is Envoy's default delayed_close_timeout.
 	bodyDrainTimeout = time.Second
