@@ -94,9 +94,13 @@ type call struct {
 func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	x.Remember(x.Request)
 	c := &call{
-		middleware:      m,
-		exchange:        x,
-		requestAccessor: requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: &m.baseFilter},
+		middleware: m,
+		exchange:   x,
+		requestAccessor: requestAccessor{
+			headerView:   headerView{head: x.Request, ofMiddleware: true},
+			exchange:     x,
+			owningFilter: &m.baseFilter,
+		},
 	}
 	c.extensionAPIRequest.Exchange = &c.requestAccessor
 	c.ctx.middlewareCall = c

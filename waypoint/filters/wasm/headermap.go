@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
@@ -98,12 +99,15 @@ func getHeaderMapSize(in *moduleInstance, a []uint64) abiStatus {
 }
 
 func setHeaderPairs(in *moduleInstance, a []uint64) abiStatus {
-	list, ok := decodeHeaderPairs(in.readBytes(a[1], a[2]))
+	m, ok := mutableHeaderMap(in, a[0])
 	if !ok {
 		return statusBadArgument
 	}
-	m, ok := mutableHeaderMap(in, a[0])
+	list, ok := decodeHeaderPairs(in.readBytes(a[1], a[2]))
 	if !ok {
+		if a[0] == mapRequestHeaders {
+			in.currentStream.failChange("it set a malformed list of headers")
+		}
 		return statusBadArgument
 	}
 	if !in.reserveHeaders(int(a[2])) { // a 32-bit argument
@@ -159,25 +163,31 @@ func setHeaderValue(in *moduleInstance, a []uint64, add bool) abiStatus {
 }
 
 // setHeader sets or adds a header in m. Plugins often ignore a failure, and the
-// value that they meant to replace may be forged, so it must not stay. setHeader
-// removes it, or fails the request if it is a pseudo-header.
+// value that they meant to replace may be forged, so it must not stay. A policy
+// may need the new value, so a failure in a request's headers fails the request.
 func setHeader(in *moduleInstance, m callout.HeaderView, name, value string, add bool) abiStatus {
-	switch m.Set(name, value, add) {
-	case callout.SetHeaderOK, callout.SetHeaderProtected:
+	result := m.Set(name, value, add)
+	if result == callout.SetHeaderOK || result == callout.SetHeaderProtected {
 		return statusOK
-	case callout.SetHeaderInvalidPseudo:
-		old, exists := m.Get(name, 0)
-		if isRequest := m.Head.Method != ""; isRequest && exists && old != value {
-			s := in.currentStream
-			s.pendingLocalReply = s.pluginFailedReply("it set an invalid " + name)
-			s.wakeUp()
-		}
-	default:
-		if !add {
-			m.Del(name)
-		}
+	}
+	old, exists := m.Get(name, 0)
+	isPseudo := result == callout.SetHeaderInvalidPseudo
+	changesNothing := isPseudo && (!exists || old == value)
+	isRequest := m.Head != nil && m.Head.Method != ""
+	switch {
+	case isRequest && !changesNothing:
+		in.currentStream.failChange("it set an invalid " + failures.Clean(name))
+	case !add && !isPseudo:
+		m.Del(name)
 	}
 	return statusBadArgument
+}
+
+// failChange fails the request because the plugin could not change its headers.
+func (s *streamContext) failChange(reason string) {
+	s.pendingLocalReply = s.pluginFailedReply(reason)
+	s.failedChange.Store(s.pendingLocalReply)
+	s.wakeUp()
 }
 
 func removeHeaderValue(in *moduleInstance, a []uint64) abiStatus {

@@ -21,33 +21,32 @@ func pluginSettingHeader(t *testing.T, function byte, name, value string) *httpF
 		bytecodeCallingHostFunc(function, mapRequestHeaders, 0, len(name), len(name), len(value)))
 }
 
-// TestFailedReplacementRemovesHeader verifies that the client's value does not
-// stay if a plugin tries to replace it with an invalid one.
-func TestFailedReplacementRemovesHeader(t *testing.T) {
-	for _, c := range []struct {
-		name     string
-		function byte
-		want     string
-	}{
-		{"replace", replaceHeaderImportIndex, ""},
-		{"set all", setHeadersImportIndex, ""},
-		{"add", addHeaderImportIndex, "admin,root"}, // the plugin meant to keep them
-	} {
-		x := filtertest.New("GET", "/", "x-user: admin", "x-user: root")
-		if pluginSettingHeader(t, c.function, "X-User", "eve\n").Request(x) != filter.Continue {
-			t.Errorf("%s: Request() replied %+v, want Continue", c.name, x.TakeReply())
-		}
-		if got, _ := x.Request.Fields.Joined("x-user"); got != c.want {
-			t.Errorf("%s: x-user = %q, want %q", c.name, got, c.want)
-		}
+// TestTrapAfterFailedChangeDoesNotFailOpen covers the SDKs that trap when a host
+// function fails.
+func TestTrapAfterFailedChangeDoesNotFailOpen(t *testing.T) {
+	const unreachable = 0x00
+	call := bytecodeCallingHostFunc(replaceHeaderImportIndex, mapRequestHeaders, 0, len("x-user"), len("x-user"), len("eve\n"))
+	f := minimalPlugin(t, "x-user"+"eve\n", append(call, unreachable))
+	f.failOpen = true
+	x := filtertest.New("GET", "/", "x-user: admin")
+	if f.Request(x) != filter.Stop || x.TakeReply().Status != 503 {
+		t.Error("the request continues, want 503")
 	}
 }
 
-// TestFailedReplacementOfPseudoHeaderFailsRequest verifies that a request does
-// not continue with a path, host or method that a plugin meant to replace.
-func TestFailedReplacementOfPseudoHeaderFailsRequest(t *testing.T) {
+func TestMalformedHeaderListFailsRequest(t *testing.T) {
+	f := minimalPlugin(t, "\x09\x00\x00\x00", bytecodeCallingHostFunc(setHeadersImportIndex, mapRequestHeaders, 0, 4))
+	x := filtertest.New("GET", "/", "x-user: admin")
+	if f.Request(x) != filter.Stop || x.TakeReply().Status != 503 {
+		t.Error("the request continues, want 503")
+	}
+}
+
+// TestFailedChangeFailsRequest verifies that a request does
+// not continue with a header, path, host or method that a plugin meant to replace.
+func TestFailedChangeFailsRequest(t *testing.T) {
 	for _, function := range []byte{replaceHeaderImportIndex, setHeadersImportIndex, addHeaderImportIndex} {
-		for _, name := range []string{":path", ":authority", "host", ":method"} {
+		for _, name := range []string{":path", ":authority", "host", ":method", "x-user"} {
 			x := filtertest.New("GET", "/")
 			if pluginSettingHeader(t, function, name, "/eve\n").Request(x) != filter.Stop {
 				t.Fatalf("function %d, %s: the request continues, want it stopped", function, name)
