@@ -1,8 +1,10 @@
 package metrics
 
 import (
+	"bytes"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
@@ -78,6 +80,9 @@ func (e celExpressionList) evaluate(r *telemetry.Record) string {
 		var ok bool
 		if out, ok = e[i].program.Append(out, r); !ok {
 			out = append(out, unknownLabelValue...)
+		}
+		if bytes.ContainsAny(out[start:], "=.") { // it may be a path with a credential
+			out = append(out[:start], redact.MaskCredentials(string(out[start:]), r.TokenParams...)...)
 		}
 		out = out[:start+min(len(out)-start, maxLabelValueBytes)]
 		for j := start; j < len(out); j++ {

@@ -111,7 +111,8 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 		tags = setTag(tags, code)
 		failed = code.computeSpanErrorStatus(failed)
 		if message := header(statusBlock, "grpc-message"); message != "" {
-			tags = setTag(tags, spanTag{name: "grpc.message", value: message})
+			// Unlike the header, the record's copy has none of the request's values.
+			tags = setTag(tags, spanTag{name: "grpc.message", value: cmp.Or(r.GRPCMessage, message)})
 		}
 		if code, err := strconv.Atoi(status); err == nil && telemetry.ServerError(code) {
 			tags = setTag(tags, spanTag{name: errorTag, value: yes})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
@@ -16,13 +17,15 @@ import (
 // Scripts read its state and version.
 func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
 	uptime := durationpb.New(time.Since(s.dataSources.StartTime()).Truncate(time.Second))
+	node := proto.CloneOf(s.dataSources.Node())
+	Redact(node)
 	writeProtoJSON(w, &adminv3.ServerInfo{
 		Version:            s.versionString(),
 		State:              s.envoyServerState(),
 		UptimeCurrentEpoch: uptime,
 		UptimeAllEpochs:    uptime,
 		HotRestartVersion:  hotRestartVersion,
-		Node:               s.dataSources.Node(),
+		Node:               node,
 		CommandLineOptions: &adminv3.CommandLineOptions{
 			Concurrency:       uint32(runtime.GOMAXPROCS(0)),
 			LogLevel:          s.loggerLevels.levelName(mainLogger),

@@ -18,6 +18,7 @@ import (
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	matchersv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 	"github.com/gowaypoint/gowaypoint/internal/plural"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
@@ -378,7 +379,7 @@ const maxExampleValueBytes = 60
 
 // formatExampleValue formats v as an example value for the report. It hides
 // strings in messages that may carry secrets: TLS material, Wasm environments,
-// data sources and added headers.
+// data sources and added headers. It also hides what looks like a credential.
 func formatExampleValue(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	if fd.Kind() == protoreflect.StringKind || fd.Kind() == protoreflect.BytesKind {
 		m := strings.ToLower(string(fd.ContainingMessage().FullName()))
@@ -397,6 +398,9 @@ func formatExampleValue(fd protoreflect.FieldDescriptor, v protoreflect.Value) s
 			return plural.Count(v.List().Len(), "entry", "entries")
 		}
 		return "{…}"
+	}
+	if fd.Kind() == protoreflect.StringKind && redact.HoldsCredential(string(fd.Name()), s) {
+		return "…"
 	}
 	if len(s) > maxExampleValueBytes {
 		s = s[:maxExampleValueBytes] + "…"

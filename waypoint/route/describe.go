@@ -3,6 +3,8 @@ package route
 import (
 	"fmt"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 )
 
 // Describe returns the conditions of m in readable form, such as "path /cart*"
@@ -20,12 +22,12 @@ func (m *Match) Describe() []string {
 		if q.valueMatcher == nil {
 			all = append(all, "query "+q.Name+" is present")
 		} else {
-			all = append(all, "query "+q.Name+" "+q.valueMatcher.describe(false))
+			all = append(all, "query "+q.Name+" "+q.valueMatcher.describe(q.Name, false))
 		}
 	}
 	for i := range m.Cookies {
 		c := &m.Cookies[i]
-		all = append(all, "cookie "+c.Name+" "+c.valueMatcher.describe(c.Invert))
+		all = append(all, "cookie "+c.Name+" "+c.valueMatcher.describe(c.Name, c.Invert))
 	}
 	for _, d := range m.Metadata {
 		all = append(all, "a condition on metadata "+d.Namespace+" "+strings.Join(d.Path, "."))
@@ -56,11 +58,15 @@ func (m *HeaderMatch) describe() string {
 		return fmt.Sprintf("%s %s in [%d, %d)", name, verb("is", "is not", m.Invert), m.intRange.GetStart(),
 			m.intRange.GetEnd())
 	}
-	return name + " " + m.valueMatcher.describe(m.Invert)
+	return name + " " + m.valueMatcher.describe(m.Name, m.Invert)
 }
 
-func (m *stringMatcher) describe(invert bool) string {
+// describe describes the condition on the named header, parameter or cookie.
+func (m *stringMatcher) describe(name string, invert bool) string {
 	pattern := m.String()
+	if redact.IsCredentialName(name) {
+		pattern = redact.Placeholder
+	}
 	if strings.HasPrefix(pattern, `"`) {
 		return verb("is ", "is not ", invert) + pattern
 	}

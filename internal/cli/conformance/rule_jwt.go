@@ -14,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 )
 
 // This file compares a chain's JWT filter with the RequestAuthentications.
@@ -171,7 +172,7 @@ func providerDifference(got *jwtv3.JwtProvider, want *expectedJWT, name string) 
 	switch {
 	case !slices.Equal(loaded.GetAudiences(), expected.GetAudiences()):
 		return "audiences"
-	case remote != nil && remote.GetHttpUri().GetUri() != rule.GetJwksUri():
+	case remote != nil && !sameURL(remote.GetHttpUri().GetUri(), rule.GetJwksUri()):
 		return "keys"
 	case hasInlineKeys(got, rule) && !sameKeySet(inlineKeys(got), rule.GetJwks()):
 		return "keys"
@@ -179,6 +180,14 @@ func providerDifference(got *jwtv3.JwtProvider, want *expectedJWT, name string) 
 		return "settings (" + differingFields(loaded, expected) + ")"
 	}
 	return ""
+}
+
+// redacted is what a dump has in place of a credential.
+const redacted = "[redacted]"
+
+// sameURL reports whether a URL in a dump is want, as far as the dump shows it.
+func sameURL(dumped, want string) bool {
+	return dumped == want || (want != redact.URL(want) && dumped == redact.URL(want)+"?"+redacted)
 }
 
 // comparableProvider returns a copy of p without its keys and the settings that
@@ -199,7 +208,6 @@ func inlineKeys(p *jwtv3.JwtProvider) string {
 
 // hasInlineKeys reports whether both the dump and the rule show the keys of p.
 func hasInlineKeys(p *jwtv3.JwtProvider, rule *securityv1beta1.JWTRule) bool {
-	const redacted = "[redacted]"
 	return rule.GetJwks() != "" && p.GetRemoteJwks() == nil && inlineKeys(p) != redacted
 }
 

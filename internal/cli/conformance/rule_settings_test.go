@@ -68,6 +68,16 @@ func TestJWTSettings(t *testing.T) {
 			want:    proved().noting("keys of the issuer"),
 		},
 		{
+			name: "hidden query of jwksUri", intended: strings.Replace(fetched, "/keys", "/keys?a=1", 1), loaded: fetched,
+			replace: []string{localKeys, `"remoteJwks":{"httpUri":{"uri":"https://login.example/keys?[redacted]"}}`},
+			want:    proved().noting("keys of the issuer"),
+		},
+		{
+			name: "stale query of jwksUri", intended: strings.Replace(fetched, "/keys", "/keys?a=1", 1), loaded: fetched,
+			replace: []string{localKeys, `"remoteJwks":{"httpUri":{"uri":"https://login.example/keys?a=2"}}`},
+			want:    different("other keys"),
+		},
+		{
 			name: "stale jwksUri", intended: fetched, loaded: fetched,
 			replace: []string{localKeys, `"remoteJwks":{"httpUri":{"uri":"https://test.example/keys"}}`},
 			want:    different("other keys"),
@@ -108,7 +118,15 @@ func TestProviderSettings(t *testing.T) {
 	dryRun := edited("name: ask", `name: ask, annotations: {istio.io/dry-run: "true"}`)
 	const tcp = "---\n{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {ports: [{name: tcp, port: 1}]}}\n"
 	onTCP := tcp + strings.Replace(intended, "name: cart", "name: db", 1)
+	withHeader := edited("Grpc: {", "Http: {includeAdditionalHeadersInCheck: {x-caller: hunter2}, ")
+	hideHeader := []string{"hunter2", redacted}
 	runRuleTests(t, []ruleTest{
+		{name: "hidden header", intended: withHeader, loaded: withHeader, replace: hideHeader, want: proved().noting("were not compared")},
+		{name: "stale header", intended: withHeader, loaded: withHeader, replace: []string{"hunter2", "old"}, want: different("http_service")},
+		{
+			name: "hidden header with another name", intended: withHeader, loaded: strings.Replace(withHeader, "x-caller", "x-old", 1),
+			replace: hideHeader, want: different("http_service"),
+		},
 		{name: "same", intended: intended, loaded: intended, want: proved()},
 		{name: "same on 1.27", intended: intended, loaded: intended, release: "1.27", want: proved()},
 		{name: "dry run", intended: dryRun, loaded: dryRun, want: proved()},

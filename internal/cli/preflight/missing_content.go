@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 )
 
-// Envoy replaces the values of sensitive fields with this text. The second form
+// A proxy replaces the values of sensitive fields with this text. The second form
 // is its base64 encoding, for fields of type bytes.
 const redactedText, redactedBytes = "[redacted]", "W3JlZGFjdGVkXQ=="
 
@@ -41,6 +42,13 @@ func fillInMissing(raw []byte) ([]byte, error) {
 		if users, ok := o["users"].(object); ok && isRedacted(users) && users["filename"] == nil {
 			o["users"] = object{"inline_string": "user:{SHA}AAAAAAAAAAAAAAAAAAAAAAAAAAA="}
 		}
+		// A Go filter rejects the placeholder for its settings, but a module is not run.
+		if vm, ok := o["vm_config"].(object); ok && isRedacted(o["configuration"]) {
+			vm["code"] = object{"local": object{"inline_string": "module"}}
+		}
+		if isRedacted(o["local_jwks"]) {
+			o["local_jwks"] = object{"inline_string": `{"keys": [{"kty": "oct", "k": "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}]}`}
+		}
 		// Of api_key_auth, whose keys must differ.
 		if credentials, ok := o["credentials"].([]any); ok && isRedacted(credentials) {
 			for i := range credentials {
@@ -52,4 +60,13 @@ func fillInMissing(raw []byte) ([]byte, error) {
 		}
 	})
 	return json.Marshal(tree)
+}
+
+// withoutRedactedVariables deletes the proxyMetadata of a ProxyConfig whose value
+// the dump lacks, because the placeholder is no valid value. It returns config.
+func withoutRedactedVariables(config any) any {
+	fields, _ := config.(object)
+	variables, _ := fields["proxyMetadata"].(object)
+	maps.DeleteFunc(variables, func(_ string, value any) bool { return isRedacted(value) })
+	return config
 }

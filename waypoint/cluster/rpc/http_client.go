@@ -73,7 +73,7 @@ func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 	case to.GetCluster() == "":
 		return nil, errors.New("http_service.http_uri.cluster is empty")
 	case err != nil:
-		return nil, fmt.Errorf("http_service.http_uri.uri: %w", err)
+		return nil, errors.New("http_service.http_uri.uri is not a valid URL") // err would quote its credentials
 	case len(c.GetRequestHeadersToAdd()) > 0:
 		return nil, errors.New("http_service.request_headers_to_add: not supported")
 	}

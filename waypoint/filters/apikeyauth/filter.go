@@ -94,6 +94,16 @@ type httpFilter struct {
 	allowedRequests, unauthorizedRequests, forbiddenRequests *metrics.Counter
 }
 
+// TokenParams is called by [filter.TokenParams].
+func (f *httpFilter) TokenParams() (names []string) {
+	for _, source := range f.settings.keySources {
+		if source.GetQuery() != "" {
+			names = append(names, source.GetQuery())
+		}
+	}
+	return names
+}
+
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := *f.settings
 	if routeSettings, ok := x.PerRouteFilterConfig(f.Name()).(*authSettings); ok {

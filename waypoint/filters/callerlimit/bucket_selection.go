@@ -83,6 +83,10 @@ func (gr requestGroupingRule) extractGroupKey(r *extend.Request, i int) (scope, 
 		return "", value, ok
 	case "header":
 		value, ok = extension.Unwrap(r).Request.NthHeaderValue(gr.headerName, i)
+		if ok && gr.headerName == "x-forwarded-for" {
+			// The client writes the entries before the one that the proxy trusts.
+			value = extension.Unwrap(r).Record.DownstreamRemote.Addr().String()
+		}
 		return "", value, ok
 	case "claim":
 		// Istio stores the claims of a verified JWT here.

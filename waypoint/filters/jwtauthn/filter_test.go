@@ -373,7 +373,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	for config, want := range map[string]string{
 		`{"providers":{"p":{"local_jwks":{"filename":"/keys"}}}}`:                                                  `providers["p"].local_jwks: must be inline`,
-		`{"providers":{"p":{"remote_jwks":{"http_uri":{"uri":"keys","cluster":"c","timeout":"1s"}}}}}`:             `providers["p"].remote_jwks.http_uri.uri: "keys"`,
+		`{"providers":{"p":{"remote_jwks":{"http_uri":{"uri":"keys","cluster":"c","timeout":"1s"}}}}}`:             `providers["p"].remote_jwks.http_uri.uri: not a valid server URL`,
 		`{"rules":[{"match":{"prefix":"/"},"requires":{"provider_name":"p"}}]}`:                                    `rules[0].requires: provider "p" is not configured`,
 		`{"rules":[{"match":{"prefix":"/"},"requires":{"extract_only_without_validation":{}}}]}`:                   `rules[0].requires: extract_only_without_validation`,
 		`{"rules":[{"match":{"prefix":"/"},"requirement_name":"x"}]}`:                                              `rules[0].requirement_name: "x"`,

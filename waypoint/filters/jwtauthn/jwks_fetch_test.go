@@ -214,7 +214,7 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 			x := New("GET", "/", s.authHeader)
 			f.Request(x)
 			if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing ||
-				r.Reason != `the waypoint could not fetch the JWKS from http://keys.example/keys?a=1; issuer "me"` {
+				r.Reason != `the waypoint could not fetch the JWKS from http://keys.example/keys; issuer "me"` {
 				t.Errorf("cause, reason = %v, %s, want TokenKeysMissing because the waypoint could not fetch the JWKS",
 					r.Cause, r.Reason)
 			}

@@ -58,7 +58,8 @@ type jwksSource struct {
 func newJWKSSource(c *jwtv3.RemoteJwks) (s jwksSource, err error) {
 	at, err := url.Parse(c.GetHttpUri().GetUri())
 	if err != nil || at.Host == "" || (at.Scheme != "http" && at.Scheme != "https") {
-		return s, fmt.Errorf("http_uri.uri: %q is not a valid server URL", c.GetHttpUri().GetUri())
+		// It is not quoted, because a password in a malformed URL cannot be found.
+		return s, errors.New("http_uri.uri: not a valid server URL; it must be http://HOST/PATH or https://HOST/PATH")
 	}
 	s = jwksSource{
 		cluster:       c.GetHttpUri().GetCluster(),

@@ -95,6 +95,16 @@ func (l *tokenLocation) extractFromHeader(h *message.Head) (text string, ok bool
 	return l.CutPrefix(text)
 }
 
+// TokenParams is called by [filter.TokenParams].
+func (f *httpFilter) TokenParams() (names []string) {
+	for _, l := range f.tokenLocations {
+		if l.Kind == jwtrule.Param {
+			names = append(names, l.Name)
+		}
+	}
+	return names
+}
+
 // removeToken removes the header or query parameter at l from the request h. As
 // in Envoy, cookies are not removed.
 func (l *tokenLocation) removeToken(h *message.Head) {

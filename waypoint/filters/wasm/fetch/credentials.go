@@ -3,7 +3,6 @@ package fetch
 import (
 	"errors"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -11,6 +10,8 @@ import (
 	"github.com/docker/cli/cli/config/credentials"
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 )
 
 // A secretKeychain is the keychain of an image pull secret. It ignores
@@ -60,20 +61,9 @@ func (s *secretKeychain) Resolve(r authn.Resource) (authn.Authenticator, error) 
 	return auth, nil
 }
 
-var (
-	userInfoPattern = regexp.MustCompile(`://[^/?#"]*@`)
-	queryPattern    = regexp.MustCompile(`\?(?:[^"\\]|\\.)*`)
-)
-
-// RedactURLCredentials removes the user information and the query from a URL,
-// or from the quoted URLs in a message. Both often hold credentials.
-func RedactURLCredentials(text string) string {
-	return queryPattern.ReplaceAllString(userInfoPattern.ReplaceAllString(text, "://"), "")
-}
-
 // A redactedError hides the credentials in the URLs that net/http reports,
 // which include the targets of redirects.
 type redactedError struct{ err error }
 
-func (e *redactedError) Error() string { return RedactURLCredentials(e.err.Error()) }
+func (e *redactedError) Error() string { return redact.URL(e.err.Error()) }
 func (e *redactedError) Unwrap() error { return e.err }

@@ -1,0 +1,147 @@
+package redact
+
+import (
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+)
+
+// This file recognizes credentials, for outputs that keep all other values:
+// access logs, spans and descriptions of the configuration.
+
+// IsCredentialName reports whether a parameter, header or setting with this name
+// usually holds a credential.
+func IsCredentialName(name string) bool {
+	name = strings.ToLower(name)
+	for _, word := range [...]string{
+		"token", "secret", "passw", "passphrase", "signature", "credential", "authorization", "session", "cookie",
+		"assertion",
+	} {
+		if strings.Contains(name, word) {
+			return true
+		}
+	}
+	lastWord := name[strings.LastIndexAny(name, "-_.")+1:]
+	switch lastWord {
+	case "auth", "hmac", "jwt", "otp", "pass", "pwd", "sid", "sig", "ticket", "verifier", "phpsessid", "samlresponse":
+		return true
+	}
+	return strings.HasSuffix(name, "key") || name == "code"
+}
+
+// MaskCredentials returns a path or URL with a [Placeholder] for each JWT, and for
+// the value of each parameter that is named like a credential or is in tokenParams.
+// It does not allocate if there is none and the parameters are in plain lowercase.
+func MaskCredentials(target string, tokenParams ...string) string {
+	return maskJWTs(maskParameters(target, tokenParams, true))
+}
+
+// maskParameters masks the values of the parameters that hold credentials. If
+// decodeValues is true, these include a value that is an encoded URL with one.
+func maskParameters(target string, tokenParams []string, decodeValues bool) string {
+	var masked strings.Builder
+	copied := 0
+	queryStart := strings.IndexByte(target, '?')
+	for at := 0; ; {
+		name, rest, found := strings.Cut(target[at:], "=")
+		if !found {
+			break
+		}
+		at += len(name) + len("=")
+		name = unescape(name[strings.LastIndexAny(name, "/?&;#")+1:])
+		terminators := "&"
+		if queryStart < 0 || at <= queryStart {
+			terminators = "&/;?"
+		}
+		isCredential := IsCredentialName(name) || slices.Contains(tokenParams, name)
+		if !isCredential && decodeValues {
+			// Stopping at the next "=" keeps the cost linear.
+			decoded := unescape(before(rest, "&="))
+			isCredential = maskParameters(decoded, tokenParams, false) != decoded
+		}
+		if !isCredential {
+			continue
+		}
+		if value := before(rest, terminators); value != "" {
+			masked.WriteString(target[copied:at])
+			masked.WriteString(Placeholder)
+			at += len(value)
+			copied = at
+		}
+	}
+	return masked.String() + target[copied:]
+}
+
+// before returns the part of s before the first of the given bytes, or all of s.
+func before(s, terminators string) string {
+	if end := strings.IndexAny(s, terminators); end >= 0 {
+		return s[:end]
+	}
+	return s
+}
+
+func unescape(s string) string {
+	if decoded, err := url.PathUnescape(s); err == nil {
+		return decoded
+	}
+	return s
+}
+
+// jwtPrefix starts every JWT. It is the base64 encoding of `{"` and a letter.
+const jwtPrefix = "eyJ"
+
+// jwtPattern requires a JWT's dots, because a page cursor is often JSON in base64.
+var jwtPattern = lazyregexp.New(jwtPrefix + `[\w-]{8,}(?:=|%3[Dd])*(?:(?:\.|%2[Ee])[\w-]*(?:=|%3[Dd])*){2,}`)
+
+func maskJWTs(text string) string {
+	if !strings.Contains(text, jwtPrefix) {
+		return text
+	}
+	return jwtPattern().ReplaceAllLiteralString(text, Placeholder)
+}
+
+var (
+	userInfoPattern = lazyregexp.New(`://[^/?#"]*@`)
+	queryPattern    = lazyregexp.New(`\?(?:[^"\\]|\\.)*`)
+	// passwordPattern matches USER:PASSWORD@HOST, but not IMAGE:TAG@sha256:DIGEST.
+	passwordPattern = lazyregexp.New(`:[^\s@]+@(?:[^s]|s[^h]|sh[^a]|sha[^25])`)
+	schemePattern   = lazyregexp.New(`(?i)^(?:basic|bearer) \S+$`)
+	// namePattern matches the names in JSON, YAML and lists of NAME=VALUE.
+	namePattern = lazyregexp.New(`([\w.-]+)(?:\\?["']\s*:|:\s|=)`)
+	// operatorPattern matches a format string that only copies a request's value.
+	operatorPattern = lazyregexp.New(`^(?:\w+ )?%[A-Z_]+(?:\([^)]*\))?(?::\d+)?%$`)
+)
+
+// URL removes the user information and the query from a URL, or from the quoted
+// URLs in a message. Both often hold credentials.
+func URL(text string) string {
+	return queryPattern().ReplaceAllString(userInfoPattern().ReplaceAllString(text, "://"), "")
+}
+
+// HoldsCredential reports whether the value of a setting or of a configured header
+// is or contains a credential, judging by the name and by the value's form.
+func HoldsCredential(name, value string) bool {
+	if value == "" || value == "true" || value == "false" || operatorPattern().MatchString(value) {
+		return false
+	}
+	if isCredentialSetting(name) || maskJWTs(value) != value {
+		return true
+	}
+	for _, pattern := range [...]func() *regexp.Regexp{userInfoPattern, passwordPattern, schemePattern} {
+		if pattern().MatchString(value) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(namePattern().FindAllStringSubmatch(value, -1), func(match []string) bool {
+		return isCredentialSetting(match[1])
+	})
+}
+
+// isCredentialSetting also accepts the environment variables that hold headers,
+// such as XDS_HEADER_NAME and OTEL_EXPORTER_OTLP_HEADERS.
+func isCredentialSetting(name string) bool {
+	return IsCredentialName(name) || strings.Contains(name, "_HEADER")
+}

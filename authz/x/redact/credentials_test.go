@@ -1,0 +1,72 @@
+package redact
+
+import (
+	"strings"
+	"testing"
+)
+
+const jwt = "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJhIn0.c2ln-_"
+
+func TestMaskCredentials(t *testing.T) {
+	for target, want := range map[string]string{
+		"/cart?page=2&country_code=de&author=ann": "",
+		"/list?cursor=eyJpZCI6MTIzNDU2Nzg5fQ":     "",
+		"/a?token=&k=1234&compass=n":              "",
+		"/a?page=2&access_token=x&b=1":            "/a?page=2&access_token=*&b=1",
+		"/a?API_KEY=x&code=y&X-Amz-Signature=z":   "/a?API_KEY=*&code=*&X-Amz-Signature=*",
+		"/a?password=a;b?c/d=e&f=g":               "/a?password=*&f=g",
+		"/a?%6Bey=x":                              "/a?%6Bey=*",
+		"/a;jsessionid=x/b;v=1?q=2":               "/a;jsessionid=*/b;v=1?q=2",
+		"/a%3Bjsessionid=x/b":                     "/a%3Bjsessionid=*/b",
+		"/a#access_token=x":                       "/a#access_token=*",
+		"/a?next=/b?sig=x&c=1":                    "/a?next=/b?sig=*&c=1",
+		"/a?next=%2Fb%3Fsig%3Dx&c=1":              "/a?next=*&c=1",
+		"/a?t=" + jwt + "&c=1":                    "/a?t=*&c=1",
+		"/a?t=Bearer%20" + jwt:                    "/a?t=Bearer%20*",
+		"/verify/" + jwt + "/now?" + jwt:          "/verify/*/now?*",
+		"/a?who=opaque&%77ho=again&whom=1":        "/a?who=*&%77ho=*&whom=1",
+	} {
+		if want = strings.ReplaceAll(want, "*", Placeholder); want == "" {
+			want = target
+		}
+		if got := MaskCredentials(target, "who"); got != want {
+			t.Errorf("MaskCredentials(%q) = %q, want %q", target, got, want)
+		}
+	}
+}
+
+func TestMaskCredentialsDoesNotAllocate(t *testing.T) {
+	if n := testing.AllocsPerRun(10, func() { MaskCredentials("/cart?page=2&sort=price") }); n != 0 {
+		t.Errorf("got %v allocations, want 0", n)
+	}
+}
+
+func TestHoldsCredential(t *testing.T) {
+	for _, c := range []struct {
+		name, value string
+		want        bool
+	}{
+		{"authorization", "anything", true},
+		{"authorization", "100%25 secret", true},
+		{"authorization", "Bearer %REQ(x-token)%", false},
+		{"x-upstream", "Basic YTpi", true},
+		{"x-upstream", jwt, true},
+		{"x-version", "v2", false},
+		{"HTTPS_PROXY", "http://ann:pw@proxy:3128", true},
+		{"HTTPS_PROXY", "ann:pw@proxy:3128", true},
+		{"HTTPS_PROXY", "http://proxy:3128", false},
+		{"DSN", "https://abc@sentry.example/1", true},
+		{"DATABASE", "Server=db;Password=x", true},
+		{"XDS_HEADER_tenant", "x", true},
+		{"proxy.istio.io/config", "proxyMetadata:\n  DD_API_KEY: x", true},
+		{"proxy.istio.io/config", `{"proxyMetadata":{"DD_API_KEY":"x"}}`, true},
+		{"proxy.istio.io/config", "concurrency: 2", false},
+		{"image", "registry.example/a:1@sha256:00", false},
+		{"address", "auth:8080", false},
+		{"SEND_TOKEN", "true", false},
+	} {
+		if got := HoldsCredential(c.name, c.value); got != c.want {
+			t.Errorf("HoldsCredential(%q, %q) = %t, want %t", c.name, c.value, got, c.want)
+		}
+	}
+}
