@@ -154,12 +154,13 @@ func (m *Mesh) principal(g *Gateway) string {
 }
 
 // portsByProtocol returns the service's port numbers, split into those that a
-// waypoint treats as HTTP and as TCP.
+// waypoint treats as HTTP and as TCP. A sniffed port can be in both.
 func (s *Service) portsByProtocol() (http, tcp []uint16) {
 	for _, p := range s.Ports {
 		if p.HTTP {
 			http = append(http, p.Number)
-		} else {
+		}
+		if p.CarriesTCP() {
 			tcp = append(tcp, p.Number)
 		}
 	}

@@ -135,7 +135,7 @@ func (l *linter) sidecarTCPPorts(p *lintedPolicy) map[string][]string {
 					number = port.Number
 				}
 				text := strconv.Itoa(int(number))
-				if !port.HTTP && l.manifests.SidecarBypassAnnotation(w, number) == "" &&
+				if port.CarriesTCP() && l.manifests.SidecarBypassAnnotation(w, number) == "" &&
 					!slices.Contains(ports[name], text) {
 					ports[name] = append(ports[name], text)
 				}

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -18,7 +19,7 @@ const (
 )
 
 // PortProtocol returns the protocol of a Service's port. For a ServiceEntry,
-// pass the port's protocol as appProtocol.
+// pass the port's protocol as appProtocol, and 0 as number, which Istio ignores there.
 func PortProtocol(number uint16, name, appProtocol string) Protocol {
 	declared := strings.ToLower(cmp.Or(appProtocol, name))
 	prefix, _, _ := strings.Cut(declared, "-")
@@ -30,9 +31,27 @@ func PortProtocol(number uint16, name, appProtocol string) Protocol {
 	case "tcp", "tls", "https", "mongo", "redis", "mysql", "udp", "kubernetes.io/wss":
 		return TCP
 	}
-	// The server speaks first on these ports, which defeats detection.
-	if slices.Contains([]uint16{25, 53, 3306, 27017}, number) {
+	if slices.Contains(neverSniffedPorts, number) {
 		return TCP
 	}
 	return Sniffed
+}
+
+// neverSniffedPorts is Istio's list of well-known ports: SMTP, DNS, MySQL and MongoDB.
+var neverSniffedPorts = []uint16{25, 53, 3306, 27017}
+
+// otherProtocols has the names and the usual ports of common protocols other than HTTP.
+// A proxy that sniffs one of them treats it as TCP.
+var otherProtocols = map[string]uint16{
+	"amqp": 5672, "cql": 9042, "kafka": 9092, "ldap": 389, "mariadb": 3306, "memcache": 11211, "memcached": 11211,
+	"mongodb": 27017, "mqtt": 1883, "mssql": 1433, "nats": 4222, "oracle": 1521, "postgres": 5432, "postgresql": 5432,
+	"redis": 6379, "smtp": 25, "zookeeper": 2181,
+}
+
+// IsLikelyTCP reports whether the number of a sniffed port, or its name or
+// appProtocol in declared, belongs to a well-known protocol other than HTTP.
+func IsLikelyTCP(number uint16, declared string) bool {
+	// A name such as "postgres-exporter" is not that of the protocol.
+	_, isNamed := otherProtocols[strings.ToLower(declared)]
+	return isNamed || slices.Contains(neverSniffedPorts, number) || slices.Contains(slices.Collect(maps.Values(otherProtocols)), number)
 }

@@ -62,7 +62,7 @@ func FindPossiblePaths(set *manifest.Set, o Options) (*Chains, error) {
 		f.foundPaths.DestinationPort = set.SingleServicePort(f.foundPaths.Destination)
 	}
 	declared, known := set.FindServicePort(f.foundPaths.Destination, f.foundPaths.DestinationPort)
-	asTCP := known && !declared.HTTP && !f.TCP
+	asTCP := known && !f.TCP && (!declared.HTTP || (declared.LikelyTCP && f.UsualProtocol))
 	f.TCP = f.TCP || asTCP
 	f.httpOnTCPPort = asTCP
 	f.foundPaths.IsPlainTCP = f.TCP

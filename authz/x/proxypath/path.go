@@ -47,6 +47,9 @@ type Options struct {
 	// Port is the port that the client dials. If it is 0 and the Service has
 	// exactly one port, that port is used.
 	Port uint16
+	// UsualProtocol makes the client speak the protocol that the port is known for,
+	// even if a proxy would detect HTTP there.
+	UsualProtocol bool
 	// ClientIdentity is the client's identity, with or without the spiffe://
 	// prefix. It is empty for a client that is only known to be in the mesh.
 	ClientIdentity string

@@ -72,6 +72,7 @@ func (ch *checker) pathOptions() proxypath.Options {
 	options := proxypath.Options{
 		TargetOptions:  ch.proxy.TargetOptions,
 		Port:           ch.request.Port,
+		UsualProtocol:  !ch.proxy.hasHTTPOnlyFlag,
 		ClientIdentity: ch.request.ClientIdentity,
 		ClientWorkload: ch.clientWorkload,
 		DefaultPodMode: pods,

@@ -34,6 +34,43 @@ func TestDiffRedeclaredPort(t *testing.T) {
 	})
 }
 
+// TestDatabasePort has a DENY rule for a path, which closes a port to all but HTTP.
+func TestDatabasePort(t *testing.T) {
+	const (
+		onGateway = "targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]"
+		denyAdmin = ", action: DENY, rules: [{to: [{operation: {paths: ['/admin*']}}]}]"
+		check     = "check . --for Service/shop/db --source web/front"
+	)
+	for port, want := range map[string]struct{ isClosed, isSniffed bool }{
+		"name: postgres, port: 5432":          {true, true},
+		"port: 6379":                          {true, true},
+		"name: PostgreSQL, port: 5433":        {true, true},
+		"name: db, port: 3306":                {true, false},
+		"name: redis, port: 7000":             {true, false},
+		"name: http-admin, port: 5432":        {false, true},
+		"name: postgres-exporter, port: 9187": {false, true},
+		"port: 8080":                          {false, true},
+	} {
+		for _, target := range []string{onGateway, `targetRefs: [{kind: Service, group: "", name: db}]`} {
+			files := filesFromManifests(waypointMesh(), policyYAML("admin", target+denyAdmin),
+				objectYAML("v1", "Service", "db", "", "selector: {app: cart}, ports: [{"+port+"}]"))
+			usual, http, finding := exitOK, exitOK, "!l7-on-tcp-port"
+			if want.isClosed {
+				usual = exitDenied
+				finding = "l7-on-tcp-port"
+			}
+			if !want.isSniffed {
+				http = exitDenied
+			}
+			runCommandCases(t, []commandCase{
+				{port + ", its usual client", files, check, usual, ""},
+				{port + ", HTTP", files, check + " --path /", http, ""},
+				{port + ", lint", files, "lint . --disable path-bypass", usual, finding},
+			})
+		}
+	}
+}
+
 func TestCheckProtocolWithoutProxy(t *testing.T) {
 	files := filesFromManifests(shopNamespaceYAML("istio.io/dataplane-mode: none, istio-injection: disabled"),
 		serviceYAML("cart", ""), cartDeploymentYAML(""), policyYAML("get", cartSelector+onlyGet))
