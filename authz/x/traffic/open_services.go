@@ -16,7 +16,8 @@ import (
 //
 // A Service is open if the first proxy on a path to it has no ALLOW policy, unless
 // another policy denies every request of an unknown client. An ALLOW policy for the
-// pods behind a waypoint does not help, because it sees only the waypoint.
+// pods behind a waypoint does not help, because it sees only the waypoint. Nor does
+// one that allows some request of an unknown client without credentials.
 func OpenServices(set *manifest.Set, namespaces ...string) []string {
 	replayer := Replayer{Manifests: set}
 	var open []string
@@ -66,13 +67,25 @@ func OpenThroughWaypoint(suggested *manifest.Set, policies []GeneratedPolicy) (o
 
 // isOpen reports whether any client in the mesh can call the target of r.
 func (r *Replayer) isOpen() bool {
-	if !hasPathWithoutAllow(r.Manifests, r.TargetOptions) {
-		return false
-	}
 	stranger := Summary{Count: 1, Called: true}
 	stranger.ClientIdentity = r.Manifests.Principal("unknown-namespace", "unknown-client")
-	d, err := r.Decide(stranger.ToLogEntry())
-	return err != nil || d.Decision != Denied
+	if hasPathWithoutAllow(r.Manifests, r.TargetOptions) {
+		d, err := r.Decide(stranger.ToLogEntry())
+		return err != nil || d.Decision != Denied
+	}
+	target, _ := r.Manifests.ChooseTarget(r.TargetOptions) // Decide reports the error
+	ports := r.Manifests.Ports(target)
+	if len(ports) == 0 {
+		ports = []istio.Port{{}}
+	}
+	return slices.ContainsFunc(ports, func(port istio.Port) bool {
+		stranger.Port = port.Number
+		e := stranger.ToLogEntry()
+		// The stranger chooses the method, path and host, and has nothing else.
+		e.Logged |= SourceIP | RemoteIP | DestinationIP | SNI | UserAgent | attributeNeverLogged
+		d, err := r.Decide(e)
+		return err == nil && d.Decision != Denied
+	})
 }
 
 // hasPathWithoutAllow reports whether the first proxy on some path to target has no

@@ -197,6 +197,7 @@ func TestReadyReadsCluster(t *testing.T) {
 		{"such a CronJob in a file", files, ready + "cart.yaml job.yaml" + cluster, exitError, "CronJob team/job"},
 		{"unreadable CronJobs", files, ready + "cart.yaml" + noCronJobs, exitError, "CronJobs of namespace shop were not checked"},
 		{"unreadable policies", files, ready + "cart.yaml" + noPolicies, exitError, "namespace istio-system could not be read"},
+		{"no advice to accept those", files, ready + "cart.yaml" + noPolicies, exitError, "!--allow-widening"},
 		{"accepted", files, ready + "cart.yaml --allow-widening" + noPolicies, exitError, "!could not be read"},
 	})
 	if out := runForStderr(strings.Fields("lint" + noCronJobs)...); strings.Contains(out, "permission") {

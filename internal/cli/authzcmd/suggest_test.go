@@ -188,6 +188,18 @@ func TestSuggestNamesOpenServices(t *testing.T) {
 		{"the pods' policy closes a headless Service", input(atWaypoint+"\n"+atPods, second("", "clusterIP: None, selector: {app: cart}, ")), suggest, exitOK, "!stays open"},
 		{"an ALLOW policy", input(atWaypoint, samePods, policyYAML("p", onSecond)), suggest, exitOK, "!stays open"},
 		{"a policy for the Gateway", input(atWaypoint, samePods, policyYAML("p", onGateway)), suggest, exitOK, "!stays open"},
+		{"a policy for everybody's GET", input(atWaypoint, policyYAML("p", onGateway+onlyGet)), suggest, exitOK, "Service/shop/cart stays open"},
+		{
+			"a policy for everybody's POST to one path",
+			input(atWaypoint, samePods, policyYAML("p", onSecond+", rules: [{to: [{operation: {methods: [POST], paths: [/order]}}]}]")),
+			suggest, exitOK, secondOpen,
+		},
+		{
+			"policies for tokens, addresses and another port",
+			input(atWaypoint, samePods, policyYAML("p", onSecond+", rules: [{from: [{source: {requestPrincipals: ['*']}}]}, "+
+				"{from: [{source: {ipBlocks: [192.0.2.0/24]}}]}, {to: [{operation: {ports: ['9090']}}]}]")),
+			suggest, exitOK, "!stays open",
+		},
 		{
 			"a DENY policy for one path",
 			input(atWaypoint, samePods, policyYAML("p", onSecond+", action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]")),
