@@ -28,7 +28,8 @@ func statusCommand() *cobra.Command {
 with "ok", "warn" or "NO", and each warning or failure has a hint.
 
 Exit codes: 0 if no check fails, 1 if one does. A check that could not run is a
-warning that says "not checked". Warnings do not affect the exit code.
+warning that says "not checked", unless you may not query the replicas, which
+fails. Warnings do not affect the exit code.
 
 GATEWAY defaults to the namespace's only waypoint, to "waypoint", or to the one
 that the namespace uses, which may be shared. If there is no such default, the

@@ -142,7 +142,7 @@ func TestStatusOfCluster(t *testing.T) {
 			fakeCluster: fakeCluster{edits: list{`"availableReplicas":1`, `"availableReplicas":1,"conditions":[{"type":"ReplicaFailure","status":"True"}]`}},
 		},
 		{name: "unreadable Deployment", fakeCluster: fakeCluster{forbidden: list{workloadCall}}, want: "replicas=warning", text: "runs gowaypoint"},
-		{name: "unreadable replica", fakeCluster: fakeCluster{forbidden: list{"server_info"}}, want: "proxy=warning"},
+		{name: "unreadable replica", fakeCluster: fakeCluster{forbidden: list{"server_info"}}, want: "proxy=failed"},
 		{name: "unreadable namespace", fakeCluster: fakeCluster{forbidden: list{"namespace shop"}}, want: "binding=warning policy=warning"},
 		{
 			name:        "shadowed annotation",

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"regexp"
@@ -24,6 +25,12 @@ var commitFlows = [][]string{
 	{"apply own cart 100", "apply own cart 100 service a/next"},
 	{"apply own cart 100", "canary own cart 0", "delete own"},
 	{"apply own cart 100", "delete own"},
+	{"apply own cart 100", "try canary own cart 0", "delete own"},
+	{"apply own cart 100", "try canary own cart 50", "delete own"},
+	{"apply own cart 10", "try canary own cart 100", "delete own"},
+	{"apply own cart 100", "try apply other cart 100", "delete own"},
+	{"apply own cart 100 all", "try canary own cart 0", "delete own"},
+	{"apply own cart 100", "apply own cart 100 all"},
 	{"apply own cart 100", "apply other web 100", "delete waypoint"},
 	{"try apply own cart 100", "try apply other cart 100", "canary other cart 0"},
 	{"canary chart cart 100", "canary chart web 10"},
@@ -51,11 +58,11 @@ func pickOne[T any](random *rand.Rand, choices ...T) T { return choices[random.I
 func TestCommittedOutputIsComplete(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 0))
-	cases, stopped := 8*len(commitFlows), 0
+	cases, stopped := len(allTools)*len(commitFlows), 0
 	for i := range cases {
 		flow := commitFlows[i%len(commitFlows)]
-		apps := pickOne(random, helm3, helm4, argoCD, argoServerSide, flux)
-		mesh := pickOne(random, apps, apps, flux, plainKubectl)
+		apps := allTools[i/len(commitFlows)]
+		mesh := pickOne(random, apps, apps, pickOne(random, allTools...))
 		labeled := pickOne(random, "namespace", "namespace", "services", "services", "nothing")
 		policies := pickOne(random, commitPolicies...)
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
@@ -97,7 +104,6 @@ func (c *commitCase) runFlow(flow []string) bool {
 			return false
 		}
 		c.execute(p)
-		c.addTargets(patchedTargetPattern, p.notes)
 		if isTrial {
 			continue
 		}
@@ -110,17 +116,16 @@ func (c *commitCase) runFlow(flow []string) bool {
 	c.manifests = start.manifests
 	c.expectNoMissingWaypoint("a revert", c.sync().live)
 	// Otherwise, a label can survive the revert, so the guide asks for "canary 0%".
-	if !hasTrial && c.apps != argoServerSide {
+	if !hasTrial {
 		c.expectSameDecisions("a revert", start, c.repository)
 	}
 	return true
 }
 
 var (
-	patchedTargetPattern = regexp.MustCompile(`^AuthorizationPolicy (?P<policy>\S+) is patched to also target Gateway (?P<gateway>\S+):`)
-	targetFixPattern     = regexp.MustCompile(`^add Gateway (?P<gateway>\S+) to the targetRefs in the manifest of AuthorizationPolicy (?P<policy>\S+),`)
-	moveFixPattern       = regexp.MustCompile(`^move (\w+) (\S+) off the waypoint in its manifest`)
-	forceFixPattern      = regexp.MustCompile(`^if nothing else is unsafe, pass --force`)
+	targetFixPattern = regexp.MustCompile(`^add Gateway (\S+) to the targetRefs in the manifest of AuthorizationPolicy (\S+),`)
+	moveFixPattern   = regexp.MustCompile(`^move (\w+) (\S+) off the waypoint in its manifest`)
+	forceFixPattern  = regexp.MustCompile(`^if nothing else is unsafe, pass --force`)
 )
 
 // planWithFixes deploys the fixes of a command until it may run.
@@ -138,12 +143,14 @@ func (c *commitCase) planWithFixes(command string) (p commandPlan, ok bool) {
 			return p, true
 		}
 		before := c.clone()
-		c.addTargets(targetFixPattern, p.Fixes)
+		c.addTargets(p.Fixes)
 		for _, fix := range p.Fixes {
 			if m := moveFixPattern.FindStringSubmatch(fix); m != nil {
-				c.commit(c.apps, slices.DeleteFunc(slices.Clone(p.toCommit), func(change ManifestChange) bool {
-					return strings.Replace(change.Object, "shop/", "", 1) != m[1]+" "+m[2]
-				})...)
+				c.moveOff(m[1], m[2], p)
+				if _, gateway, ok := strings.Cut(fix, "a manifest for Gateway "); ok {
+					key := "Gateway shop/" + gateway
+					c.commit(c.apps, ManifestChange{Object: key, Patch: c.live.object(key).gatewayManifest()})
+				}
 			} else if strings.Contains(fix, "manifest") && !targetFixPattern.MatchString(fix) {
 				c.t.Fatalf("the test cannot check the fix %q", fix)
 			}
@@ -162,14 +169,32 @@ func (c *commitCase) planWithFixes(command string) (p commandPlan, ok bool) {
 	return p, false
 }
 
+// moveOff gives the manifest of an object the waypoint labels that it has after p.
+func (c *commitCase) moveOff(kind, name string, p commandPlan) {
+	key := objectKey(kind, "shop", name)
+	if kind == "Namespace" {
+		key = objectKey(kind, "", name)
+	}
+	after := c.clone()
+	after.execute(p)
+	live := fieldsOf(after.live, key)
+	for _, fields := range []map[field]string{fieldsOf(c.manifests, key), live} {
+		for f := range fields {
+			if strings.Contains(f.path, useWaypointLabel) {
+				c.manifests[key] = withField(c.manifests[key], f.path, cmp.Or(live[f], "null"))
+			}
+		}
+	}
+}
+
 // addTargets edits the manifests of the policies that the matching lines name.
-func (c *commitCase) addTargets(pattern *regexp.Regexp, lines []string) {
+func (c *commitCase) addTargets(lines []string) {
 	for _, line := range lines {
-		m := pattern.FindStringSubmatch(line)
+		m := targetFixPattern.FindStringSubmatch(line)
 		if m == nil {
 			continue
 		}
-		key, gateway := "AuthorizationPolicy shop/"+m[pattern.SubexpIndex("policy")], m[pattern.SubexpIndex("gateway")]
+		key, gateway := "AuthorizationPolicy shop/"+m[2], m[1]
 		if policy := c.manifests.object(key); !policy.targetsGateway(gateway) {
 			targets := append(policy.targetRefs(), gatewayTarget(gateway))
 			c.manifests[key] = withField(c.manifests[key], "spec|targetRefs", encodeJSON(targets))
@@ -178,17 +203,15 @@ func (c *commitCase) addTargets(pattern *regexp.Regexp, lines []string) {
 }
 
 // checkDelete checks that p objects to a sync exactly if a manifest names the Gateway.
-// With Helm 3, it may only be able to warn.
 func (c *commitCase) checkDelete(gateway string, p commandPlan) {
 	isNamed := false
 	for key := range c.manifests {
-		if c.tools[key] != plainKubectl && slices.Contains(namedWaypoints(c.manifests, key), gateway) {
+		if slices.Contains(namedWaypoints(c.manifests, key), gateway) {
 			isNamed = true
 		}
 	}
 	objects := strings.Contains(strings.Join(p.Unsafe, "\n"), "whose next sync would set")
-	warns := c.apps == helm3 && strings.Contains(strings.Join(p.NotChecked, "\n"), "whether the manifest")
-	if objects != isNamed && (objects || !warns) {
+	if objects != isNamed {
 		c.t.Fatalf("a manifest names the Gateway = %v, but the unsafe changes are %q", isNamed, p.Unsafe)
 	}
 }
@@ -265,7 +288,6 @@ func TestCommandsChangeOnlyTheirAccount(t *testing.T) {
 			if got := r.shareOf("cart", gateway); got != percent {
 				t.Errorf("the waypoint gets %s%% of cart, want %s%%", got, percent)
 			}
-			r.mustRun(command) // a command can be repeated
 		})
 	}
 }

@@ -17,7 +17,8 @@
 //     (repairs.go), and nothing may be allowed beyond the baseline (baseline.go).
 //     The last state must also keep the old waypoint's settings (losses.go) and
 //     held requests (held_pods.go), and pass status (predicted_status.go). Anything
-//     else is unsafe, and needs --force.
+//     else is unsafe, and needs --force. So is an edit whose undoing by the next sync
+//     would open access (next_sync.go).
 //  4. Run and verify. [Snapshot.Run] runs the steps and watches the new waypoint. It
 //     restores the labels if requests fail because of the move (verify.go).
 //

@@ -156,7 +156,7 @@ func TestSampleBlamesOnlyTheWaypoint(t *testing.T) {
 			requests = 100
 			return top, nil
 		}, 0, readTop)
-		if err != nil || (len(s.faults()) > 0) != c.want {
+		if err != nil || (len(s.faults(hasWaypointCause)) > 0) != c.want {
 			t.Errorf("%+v: got %+v and error %v", c, s, err)
 		}
 	}

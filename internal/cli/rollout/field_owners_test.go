@@ -34,7 +34,7 @@ func TestSwitchKeepsOwners(t *testing.T) {
 func TestPrintedCommandsKeepOwners(t *testing.T) {
 	const owners = `[{"manager":"MANAGER","operation":"Apply","fieldsV1":{"f:spec":{}}}]`
 	const object = "gateway.gateway.networking.k8s.io waypoint -n shop "
-	for manager, kept := range map[string]bool{"helm": true, "kubectl": true, "istioctl": false} {
+	for manager, kept := range map[string]bool{"helm": true, "kubectl": true, "istioctl": false, "kustomize-controller": false} {
 		owners := strings.Replace(owners, "MANAGER", manager, 1)
 		sn := twoWaypoints(t, nil, edit{firstGateway, "metadata: {managedFields: " + owners + "}"}, withImage("a/envoy"))
 		plan := sn.PlanSwitch("waypoint", "a/ours", true)

@@ -59,6 +59,8 @@ type Snapshot struct {
 	readProxies func([]replicas.Pod) []*proxyStatus
 	// readControllers reads the namespace's Deployments and similar objects.
 	readControllers func() ([]kubeObject, map[string]error)
+	// readRelease returns the deployed objects of the Helm release NAMESPACE/NAME.
+	readRelease func(release string) ([]jsonObject, error)
 	// readOther returns the snapshot of any namespace, and reads it if necessary.
 	readOther func(namespace string) *Snapshot
 	// getObject reads one object from the namespace. It is used to follow the

@@ -20,7 +20,8 @@ func TestSyncThatWouldDropPolicyIsUnsafe(t *testing.T) {
 		owner("deployer", "Apply", "spec"):                          unsafe,
 		owner("kubectl", "Apply", "spec"):                           unsafe,
 		`"labels":{"kustomize.toolkit.fluxcd.io/name":"a"}`:         unsafe,
-		owner("kubectl-client-side-apply", "Update", "spec"):        "",
+		`"annotations":{"` + lastAppliedAnnotation + `":"{}"}`:      unsafe,
+		owner("kubectl-create", "Update", "spec"):                   "",
 		owner("istioctl", "Apply", "spec"):                          "",
 		owner("pilot-discovery", "Apply", "status"):                 "",
 		owner(`autoscaler","subresource":"scale`, "Update", "spec"): "",
@@ -44,17 +45,14 @@ func TestSyncThatWouldBypassWaypointIsUnsafe(t *testing.T) {
 	for _, c := range []struct {
 		label   string
 		targets []string
-		owner   string // of the label
 		unsafe  bool
 	}{
-		{"none", []string{"second"}, "helm", true},
-		{"none", []string{"second"}, "kubectl-label", false},
-		{"waypoint", []string{"second"}, "helm", true},
-		{"waypoint", []string{"second", "waypoint"}, "helm", false},
+		{"waypoint", []string{"second"}, true},
+		{"waypoint", []string{"second", "waypoint"}, false},
 	} {
 		sn := twoWaypoints(t, []string{gatewayPolicy("a", onlyGET, c.targets...)},
 			withWaypoint(cartService, c.label), withLabels(cartService, "app.kubernetes.io/managed-by: Helm"),
-			edit{cartService, "metadata: {managedFields: [{manager: " + c.owner + ", fieldsV1: {'f:metadata': {'f:labels': {'f:istio.io/use-waypoint': {}}}}}]}"})
+			edit{cartService, "metadata: {managedFields: [{manager: helm, fieldsV1: {'f:metadata': {'f:labels': {'f:istio.io/use-waypoint': {}}}}}]}"})
 		steps, _, err := PlanCanaryTrafficShift(sn,
 			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
 		testutil.NoError(t, err)
@@ -82,8 +80,7 @@ func TestNoFixAddsTargetThatOpensAccess(t *testing.T) {
 }
 
 func TestDeleteAfterUncommittedRollback(t *testing.T) {
-	// The other tools leave no trace of a label that a command has removed.
-	for _, tool := range []deployTool{helm4, argoCD} {
+	for _, tool := range allTools {
 		for _, labeled := range []string{"namespace", "services"} {
 			name := tool.name + ", labeled " + labeled
 			r := newShop(t, tool, tool, labeled)
@@ -117,7 +114,7 @@ func TestRollbackFromMissingWaypointIgnoresSync(t *testing.T) {
 }
 
 func TestUncommittedLabelIsNotFromManifest(t *testing.T) {
-	for _, tool := range []deployTool{helm3, helm4, argoCD, flux} {
+	for _, tool := range allTools {
 		r := newShop(t, tool, tool, "namespace")
 		r.write(plainKubectl, "patch AuthorizationPolicy shop/read {spec: {targetRefs: [{GATEWAY: other}], ONLY_GET}}")
 		r.sync().mustRun("apply own cart 100")
@@ -125,4 +122,63 @@ func TestUncommittedLabelIsNotFromManifest(t *testing.T) {
 			t.Errorf("%s: got %q, want no objection to a sync", tool.name, unsafe)
 		}
 	}
+}
+
+// TestRollbackBeforeCommit releases the fix that apply asks for, moves the Service, and
+// returns to the release before the fix.
+func TestRollbackBeforeCommit(t *testing.T) {
+	for _, command := range []string{"apply own cart 100", "apply own cart 10"} {
+		c := &commitCase{repository: newShop(t, helm4, helm4, "namespace"), apps: helm4}
+		c.write(helm4, "patch AuthorizationPolicy shop/read {spec: {targetRefs: [{GATEWAY: waypoint}], ONLY_GET}}")
+		start := c.sync().clone()
+		c.addTargets(c.plan(command).Fixes)
+		c.sync().mustRun(command)
+		expectLine(t, command+", then delete", c.plan("delete own").Unsafe, "")
+		c.manifests = start.manifests
+		c.expectSameDecisions(command+" and a rollback", start, c.sync())
+	}
+}
+
+func TestReleaseKeepsMoveThatNeedsNoPolicyOfIt(t *testing.T) {
+	r := newShop(t, helm4, helm4, "nothing")
+	r.write(helm4, "patch AuthorizationPolicy shop/read {spec: {targetRefs: [{SERVICE: cart}], ONLY_GET}}")
+	r.sync().mustRun("apply own cart 100")
+	if got := r.sync().shareOf("cart", "own"); got != "100" {
+		t.Errorf("after a release, the waypoint gets %s%% of cart, want 100%%", got)
+	}
+}
+
+// TestForcedTargetIsOwnedByKubectl checks what makes the next release stop with a
+// conflict, instead of removing the target.
+func TestForcedTargetIsOwnedByKubectl(t *testing.T) {
+	for _, tool := range []deployTool{helm4, otherServerSide} {
+		r := newShop(t, tool, tool, "namespace")
+		r.write(tool, "patch AuthorizationPolicy shop/read {spec: {targetRefs: [{GATEWAY: waypoint}], ONLY_GET}}")
+		r.execute(r.sync().plan("apply own cart 100"))
+		if !r.kubectlOwns[field{"AuthorizationPolicy shop/read", "spec|targetRefs"}] {
+			t.Errorf("%s: kubectl does not own the targetRefs", tool.name)
+		}
+	}
+}
+
+func TestDeleteStopsIfReleaseIsUnreadable(t *testing.T) {
+	r := newShop(t, helm3, helm3, "namespace")
+	r.mustRun("apply own cart 100")
+	r.mustRun("canary own cart 0")
+	sn := (&scenario{t: t, objects: r.live, version: "1.31.0"}).snapshot("shop")
+	steps, _, err := DeleteSteps(sn, "own")
+	testutil.NoError(t, err)
+	unsafe := sn.Effects(sn.kubectl, "own", steps).Unsafe
+	if len(unsafe) != 1 || !strings.Contains(unsafe[0], "the manifest of Service cart may name the deleted waypoint") {
+		t.Errorf("got the unsafe changes %q, want one about Service cart", unsafe)
+	}
+}
+
+func TestSyncThatWouldResetTrafficTypeIsUnsafe(t *testing.T) {
+	r := newShop(t, plainKubectl, plainKubectl, "namespace")
+	r.write(plainKubectl, "label Gateway shop/waypoint istio.io/waypoint-for=all")
+	r.commit(plainKubectl, r.sync().mustRun("apply own cart 100").toCommit...)
+	expectLine(t, "fixes", r.sync().plan("apply own cart 100 all").Fixes, "set the label istio.io/waypoint-for=all in the manifest of Gateway own")
+	r.write(plainKubectl, "label Gateway shop/own istio.io/waypoint-for=all")
+	r.sync().mustRun("apply own cart 100 all")
 }

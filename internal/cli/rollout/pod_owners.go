@@ -22,7 +22,8 @@ var podTemplatePaths = [][]string{
 // podLabelSteps returns the kubectl steps that make the given pods use
 // waypoint. The steps set the istio.io/use-waypoint label in the pod template
 // of each pod's owner, such as a Deployment. If waypoint is empty, they remove
-// the label or restore its previous value.
+// the label or restore its previous value. Pods that their owner would not replace
+// are also labeled in place.
 func (sn *Snapshot) podLabelSteps(
 	pods []*kubeObject, waypoint string,
 ) (steps []KubectlStep, notes []string, err error) {
@@ -63,6 +64,16 @@ func (sn *Snapshot) podLabelSteps(
 		step := &steps[stepOf[key]]
 		step.podPatches = append(step.podPatches,
 			objectPatch{"Pod", p.Metadata.Namespace, p.Metadata.Name, jsonObject{"metadata": meta}})
+		isTemplate := p.Status.Phase == nil
+		keepsRunning := !isTemplate && p.isLive() && !p.isJobPod()
+		if keepsRunning && p != templateOwner && !templateOwner.replacesPods() {
+			inPlace := patchStep(p, jsonObject{"metadata": meta})
+			if waypoint != "" {
+				inPlace.undo = new(patchStep(p, jsonObject{"metadata": p.waypointMetadata()}))
+			}
+			inPlace.target = nil // the pod has no manifest
+			steps = append(steps, inPlace)
+		}
 	}
 	return steps, notes, nil
 }
@@ -204,9 +215,20 @@ func (sn *Snapshot) movePods(
 }
 
 // restartsPods reports whether one of steps, a result of [Snapshot.podLabelSteps],
-// edits a template. A pod without an owner is labeled in place.
+// makes a controller replace its pods.
 func restartsPods(steps []KubectlStep) bool {
-	return slices.ContainsFunc(steps, func(s KubectlStep) bool { return s.target.Kind != "Pod" })
+	return slices.ContainsFunc(steps, func(s KubectlStep) bool { return s.target != nil && s.target.replacesPods() })
+}
+
+// replacesPods reports whether o, a result of [Snapshot.findPodTemplate], replaces
+// all of its pods when their template changes.
+func (o *kubeObject) replacesPods() bool {
+	if slices.Contains([]string{"Pod", "ReplicaSet", "ReplicationController", "CronJob"}, o.Kind) {
+		return false
+	}
+	strategy := objectAt(o.spec, "updateStrategy")
+	partition, _ := lookupPath(strategy, "rollingUpdate", "partition").(float64)
+	return strategy["type"] != "OnDelete" && partition == 0 && o.spec["paused"] != true
 }
 
 // findPodTemplate returns the object that defines the labels of pod, and the

@@ -55,9 +55,16 @@ var (
 		takesOver:    true,
 	}
 	plainKubectl = deployTool{name: "kubectl", manager: "kubectl-client-side-apply", keepsRecord: true}
+	// byHand stands for commands such as "kubectl create", whose objects have no manifest.
+	byHand = deployTool{name: "by hand", manager: "kubectl-create"}
+
+	kubectlServerSide = deployTool{name: "kubectl with server-side apply", manager: "kubectl", isServerSide: true}
+	otherServerSide   = deployTool{name: "another server-side manager", manager: "deployer", isServerSide: true}
 
 	helm4          = helm3.serverSide("Helm 4")
 	argoServerSide = argoCD.serverSide("Argo CD with server-side apply")
+
+	allTools = []deployTool{helm3, helm4, argoCD, argoServerSide, flux, plainKubectl, kubectlServerSide, otherServerSide}
 )
 
 func (d deployTool) serverSide(name string) deployTool {
@@ -169,7 +176,8 @@ func (r *repository) parse(text string) (o jsonObject) {
 func (r *repository) sync() *repository {
 	for key := range r.deployed {
 		annotation, value, _ := strings.Cut(r.tools[key].keep, "=")
-		if r.manifests[key] == nil && stringAt(r.live[key], "metadata", "annotations", annotation) != value {
+		prunes := annotation != ""
+		if r.manifests[key] == nil && prunes && stringAt(r.live[key], "metadata", "annotations", annotation) != value {
 			delete(r.live, key)
 			delete(r.deployed, key)
 		}
@@ -278,22 +286,29 @@ type commandPlan struct {
 	err      error
 }
 
-// plan plans "apply|canary GATEWAY ACCOUNT PERCENT [FOR [IMAGE]]" or "delete GATEWAY".
+// plan plans "apply|canary GATEWAY ACCOUNT PERCENT [FOR [IMAGE]]", "switch GATEWAY
+// IMAGE" or "delete|revert GATEWAY". For apply, "-" leaves out a flag.
 func (r *repository) plan(command string) (p commandPlan) {
 	args := append(strings.Fields(command), "", "", "", "")
-	sn := (&scenario{t: r.t, objects: r.live, version: "1.31.0"}).snapshot("shop")
+	sn := (&scenario{t: r.t, objects: r.live, release: r.deployed, version: "1.31.0"}).snapshot("shop")
 	o := DedicatedWaypointOptions{
 		WaypointName:   args[1],
 		ServiceAccount: args[2],
-		TrafficType:    cmp.Or(args[4], "service"),
-		Image:          cmp.Or(args[5], "a/ours"),
+		TrafficType:    strings.Trim(args[4], "-"),
+		Image:          strings.Trim(cmp.Or(args[5], "a/ours"), "-"),
+		KeepImage:      args[5] == "-",
+		KeepPercent:    args[3] == "-",
 	}
-	o.TrafficPercent, _ = strconv.Atoi(args[3]) // delete has none
+	o.TrafficPercent, _ = strconv.Atoi(strings.Replace(args[3], "-", "100", 1)) // delete has none
 	switch args[0] {
 	case "apply":
 		p.steps, p.notes, p.err = Apply(sn, o)
 	case "canary":
 		p.steps, p.notes, p.err = PlanCanaryTrafficShift(sn, o)
+	case "switch":
+		p.steps = sn.PlanSwitch(args[1], args[2], sn.requestsEnvoy(sn.findGateway(args[1]))).Steps
+	case "revert":
+		p.steps = sn.PlanRevert(args[1], sn.requestsEnvoy(sn.findGateway(args[1]))).Steps
 	default:
 		p.steps, p.notes, p.err = DeleteSteps(sn, o.WaypointName)
 	}
@@ -310,6 +325,7 @@ func (r *repository) plan(command string) (p commandPlan) {
 func (r *repository) execute(p commandPlan) {
 	for _, step := range p.steps {
 		if step.patch == nil {
+			r.claim(step.Args)
 			continue
 		}
 		key := objectKey(step.patch.kind, step.patch.namespace, step.patch.name)
@@ -336,6 +352,27 @@ func (r *repository) execute(p commandPlan) {
 		}
 	}
 	r.settle()
+}
+
+// claim gives a tool the fields that a patch of managedFields lists for it. It ignores
+// other kubectl arguments.
+func (r *repository) claim(args []string) {
+	var operations []jsonObject
+	if args[0] != "patch" || json.Unmarshal([]byte(args[len(args)-1]), &operations) != nil {
+		return
+	}
+	key := objectKey(strings.ToUpper(args[1][:1])+args[1][1:], "shop", args[2])
+	var visit func(fields jsonObject, path []string)
+	visit = func(fields jsonObject, path []string) {
+		if len(fields) == 0 {
+			r.toolOwns[field{key, strings.Join(path, "|")}] = true
+		}
+		for name := range fields {
+			visit(objectAt(fields, name), append(slices.Clip(path), strings.TrimPrefix(name, "f:")))
+		}
+	}
+	visit(objectAt(operations[0], "value", "fieldsV1"), nil)
+	delete(r.kubectlOwns, field{key, "metadata|annotations|gowaypoint.io/waypoints-in-manifest"})
 }
 
 // mustRun runs a command that must not be stopped.

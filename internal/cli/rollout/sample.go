@@ -28,6 +28,16 @@ var waypointCauses = []failures.Cause{
 	failures.TokenKeysMissing, failures.AuthorizationService, failures.RateLimitService, failures.FilterFailed,
 }
 
+// proxyCauses are the failure causes that any waypoint has, but that a client which
+// talks to the application directly does not meet. An example is HTTP/1.0.
+var proxyCauses = []failures.Cause{
+	failures.BadRequest, failures.ServerFirst, failures.UpgradeRefused, failures.BadAnswer, failures.WrongProtocol,
+}
+
+func hasWaypointCause(f *diagnosis.FailureCount) bool {
+	return slices.Contains(waypointCauses, f.Cause)
+}
+
 // An interval is the traffic of one replica between two of its snapshots.
 type interval struct {
 	first, last admin.TopResponse
@@ -113,7 +123,7 @@ func samplePods(
 // waypointCauses. Only a sample can tell whether it continues.
 func mayBeFailing(top *admin.TopResponse) bool {
 	return slices.ContainsFunc(top.FailureCounts, func(f diagnosis.FailureCount) bool {
-		return slices.Contains(waypointCauses, f.Cause) && top.TakenAt.Sub(f.LastFailureAt) <= recentTime
+		return hasWaypointCause(&f) && top.TakenAt.Sub(f.LastFailureAt) <= recentTime
 	})
 }
 
@@ -180,11 +190,11 @@ func (s sample) share(f *diagnosis.FailureCount) float64 {
 	return float64(failed) / float64(max(allowed, failed, 1))
 }
 
-// faults returns an example for each Service and each of waypointCauses that
-// occurred during s. It omits a cause that affects less than a tenth of the
+// faults returns an example for each Service and each cause that occurred during s,
+// and that include accepts. It omits a cause that affects less than a tenth of the
 // Service's requests, as when one of its pods stops, unless the pods deny the
 // waypoint.
-func (s sample) faults() (out []diagnosis.FailureCount) {
+func (s sample) faults(include func(*diagnosis.FailureCount) bool) (out []diagnosis.FailureCount) {
 	type key struct {
 		service string
 		cause   failures.Cause
@@ -193,7 +203,7 @@ func (s sample) faults() (out []diagnosis.FailureCount) {
 	for i := range s {
 		for _, f := range s[i].last.FailureCounts {
 			k := key{f.Service, f.Cause}
-			if seen[k] || !slices.Contains(waypointCauses, f.Cause) {
+			if seen[k] || !include(&f) {
 				continue
 			}
 			seen[k] = true

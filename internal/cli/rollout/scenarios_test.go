@@ -43,6 +43,7 @@ type scenario struct {
 	status    string              // the output of the last status command
 
 	defaultImage string
+	release      objectSet // the deployed manifests, unless Helm's Secrets are forbidden
 }
 
 func (s *scenario) runAll(text string) string {
@@ -111,6 +112,7 @@ var apiVersions = map[string]string{
 	"WasmPlugin":            "extensions.istio.io/v1alpha1",
 	"Telemetry":             "telemetry.istio.io/v1",
 	"Deployment":            "apps/v1",
+	"StatefulSet":           "apps/v1",
 	"Job":                   "batch/v1",
 }
 
@@ -177,7 +179,7 @@ func (s *scenario) namespace(name string) *Snapshot {
 	sn.Namespace.Metadata.Name = name
 	for _, key := range slices.Sorted(maps.Keys(s.objects)) {
 		kind, object, _ := strings.Cut(key, " ")
-		if strings.HasPrefix(object, name+"/") && !hidden[kind] && kind != "Deployment" && kind != "Job" {
+		if strings.HasPrefix(object, name+"/") && !hidden[kind] && kind != "Deployment" && kind != "StatefulSet" && kind != "Job" {
 			sn.addObjects([]kubeObject{*s.objects.object(key)})
 		}
 	}
@@ -224,6 +226,12 @@ func (s *scenario) snapshot(name string) *Snapshot {
 	sn.meshWide = slices.Concat(root.policies, root.extensionResources)
 	sn.meshWideErr = joinUnread(root.unread)
 	sn.readOther = func(name string) *Snapshot { return cmp.Or(sn.in(name), s.namespace(name)) }
+	sn.readRelease = func(string) ([]jsonObject, error) {
+		if s.release == nil {
+			return nil, errNoPermission
+		}
+		return slices.Collect(maps.Values(s.release)), nil
+	}
 	sn.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Set{}, sn.meshWideErr }
 	return sn
 }
@@ -296,6 +304,9 @@ func (s *scenario) plan(args []string) (commands, outcome string) {
 	}
 	if len(m.undo) > 0 {
 		commands += fmt.Sprintf("watch: %v from %v, pods: %v\n", m.services, m.from, m.pods)
+	}
+	if advice := sn.OpenConnectionAdvice(o.WaypointName, steps); advice != "" {
+		commands += "afterward: " + advice + "\n"
 	}
 	return commands, formatList("note", slices.Concat(RestartNotes(steps), notes)) + formatEffects(&e)
 }

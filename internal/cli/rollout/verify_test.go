@@ -123,6 +123,7 @@ func TestJudgeMove(t *testing.T) {
 	type routes = []routeTraffic
 	for name, tc := range map[string]struct {
 		alsoMoved     []string
+		direct        []string
 		before, after routes
 		want          string
 	}{
@@ -196,6 +197,26 @@ func TestJudgeMove(t *testing.T) {
 			},
 			want: "restore",
 		},
+		"a first waypoint rejects HTTP/1.0": {
+			direct: []string{"cart.shop.svc"},
+			after:  routes{{service: "cart", failed: 9, cause: failures.BadRequest}},
+			want:   "restore",
+		},
+		"a first waypoint expects the wrong protocol": {
+			direct: []string{"cart.shop.svc"},
+			after:  routes{{service: "cart", failed: 9, cause: failures.WrongProtocol}},
+			want:   "restore",
+		},
+		"a first waypoint rejects a rare request": {
+			direct: []string{"cart.shop.svc"},
+			after:  routes{{service: "cart", ok: 99, failed: 1, cause: failures.BadRequest}},
+			want:   "partly verified",
+		},
+		"the old waypoint has rejected HTTP/1.0 too": {
+			direct: []string{"cart-admin.shop.svc"},
+			after:  routes{{service: "cart", ok: 9, failed: 9, cause: failures.BadRequest}},
+			want:   "verified",
+		},
 		"mostly denied requests": {
 			after: routes{{service: "cart", denied: 99, failed: 5, cause: unreachable}},
 			want:  "restore",
@@ -203,6 +224,7 @@ func TestJudgeMove(t *testing.T) {
 	} {
 		m := movedTraffic{
 			services: append(tc.alsoMoved, "cart.shop.svc"),
+			direct:   tc.direct,
 			before:   newSample(tc.before),
 			start:    time.Now().Add(-10 * time.Second),
 		}
@@ -264,8 +286,35 @@ func TestBaselineOfFailingWaypoint(t *testing.T) {
 		k, _ := (&fakeCluster{top: traffic("#0", "#0", cause)}).kubectl(t)
 		m := movedTraffic{from: []waypointRef{{"shop", "waypoint"}}}
 		m.sampleBefore(t.Context(), k, 1, io.Discard)
-		if got := len(m.before.faults()); got != want {
+		if got := len(m.before.faults(hasWaypointCause)); got != want {
 			t.Errorf("with %s: the baseline has %d faults, want %d", cause, got, want)
+		}
+	}
+}
+
+func TestFirstWaypointIsNotVerified(t *testing.T) {
+	for verdict, want := range map[string]string{
+		"verified: it handled 7":           "not verified: it handled 7",
+		"partly verified: it handled 7":    "not verified: it handled 7",
+		"nothing was verified: it is idle": "nothing was verified: it is idle",
+		"":                                 "not verified",
+	} {
+		if got := notVerified(verdict); got != want {
+			t.Errorf("notVerified(%q) = %q, want %q", verdict, got, want)
+		}
+	}
+	for _, c := range []struct{ labeled, command, want string }{
+		{"nothing", "apply own cart 100", "restart the clients, or run: kubectl rollout restart deployment cart -n shop"},
+		{"nothing", "apply own cart 100 all", ""}, // the pods restart
+		{"nothing", "apply own cart 0", ""},
+		{"namespace", "apply own cart 100", ""},
+		{"services", "apply own cart 10", ""},
+	} {
+		r := newShop(t, byHand, byHand, c.labeled)
+		sn := (&scenario{t: t, objects: r.live}).snapshot("shop")
+		got := sn.OpenConnectionAdvice("own", r.plan(c.command).steps)
+		if (got == "") != (c.want == "") || !strings.HasSuffix(got, c.want) {
+			t.Errorf("%s with %s labeled: got the advice %q, want one that ends with %q", c.command, c.labeled, got, c.want)
 		}
 	}
 }

@@ -12,38 +12,42 @@ import (
 )
 
 // labelStepWithOwner returns a step that labels a Service with the given marks of a tool.
-func labelStepWithOwner(t *testing.T, marks ...edit) KubectlStep {
-	owners := edit{cartService, "metadata: {managedFields: [{manager: tool, operation: Apply, fieldsV1: {'f:spec': {}}}]}"}
+func labelStepWithOwner(t *testing.T, owner string, marks ...edit) KubectlStep {
+	owners := edit{cartService, "metadata: {managedFields: [{" + owner + ", fieldsV1: {'f:spec': {}}}]}"}
 	return labelStep(&twoWaypoints(t, nil, append(marks, owners)...).Services[0], jsonObject{"a": "b"})
 }
 
 var helmRelease = withAnnotations(cartService, "meta.helm.sh/release-name: shop")
 
-func TestOnlyHelmKeepsItsOwners(t *testing.T) {
+func TestToolsThatKeepTheirOwners(t *testing.T) {
+	argo := withLabels(cartService, "argocd.argoproj.io/instance: a, app.kubernetes.io/managed-by: Helm")
 	for _, c := range []struct {
-		name  string
-		marks []edit
-		want  bool
+		name, owner string
+		marks       []edit
+		want        bool
 	}{
-		{"Helm", []edit{helmRelease}, true},
-		{"Flux's HelmRelease", []edit{helmRelease, withLabels(cartService, "helm.toolkit.fluxcd.io/name: a")}, true},
-		{"Flux's Kustomization", []edit{helmRelease, withLabels(cartService, "kustomize.toolkit.fluxcd.io/name: a")}, false},
-		{"Argo CD", []edit{withLabels(cartService, "argocd.argoproj.io/instance: a, app.kubernetes.io/managed-by: Helm")}, false},
-		{"server-side apply", nil, false},
+		{"Helm 3", "manager: helm, operation: Update", []edit{helmRelease}, true},
+		{"Helm 4", "manager: helm, operation: Apply", []edit{helmRelease}, true},
+		{"Flux's HelmRelease", "manager: helm-controller, operation: Update", []edit{helmRelease, withLabels(cartService, "helm.toolkit.fluxcd.io/name: a")}, true},
+		{"Flux's Kustomization", "manager: kustomize-controller, operation: Apply", []edit{helmRelease, withLabels(cartService, "kustomize.toolkit.fluxcd.io/name: a")}, false},
+		{"Argo CD", "manager: argocd-controller, operation: Update", []edit{argo}, false},
+		{"Argo CD with server-side apply", "manager: argocd-controller, operation: Apply", []edit{argo}, true},
+		{"server-side apply", "manager: kubectl, operation: Apply", nil, true},
+		{"client-side apply", "manager: kubectl-client-side-apply, operation: Update", nil, false},
 	} {
-		step := labelStepWithOwner(t, c.marks...)
-		if got := step.helmEdit() != nil; got != c.want {
+		step := labelStepWithOwner(t, c.owner, c.marks...)
+		if got := step.unownedEdit() != nil; got != c.want {
 			t.Errorf("%s: the edit keeps the owners = %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-func TestHelmEdit(t *testing.T) {
+func TestUnownedEdit(t *testing.T) {
 	const (
 		label   = "label service cart -n shop --overwrite a=b --field-manager kubectl-waypoint\n"
 		restore = "patch service cart -n shop --type json -p [the owners]\n"
 	)
-	step := labelStepWithOwner(t, helmRelease)
+	step := labelStepWithOwner(t, "manager: tool, operation: Apply", helmRelease)
 	for _, c := range []struct {
 		failing, calls string // calls follow the read
 		warns, fails   bool

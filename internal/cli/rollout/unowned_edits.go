@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// This file edits an object that Helm manages, and leaves its field owners as they
-// were. If kubectl owned a label too, a rollback with Helm 4 would keep that label,
+// This file edits an object that Helm or server-side apply manages, and leaves its field
+// owners as they were. If kubectl owned a label too, a rollback would keep that label,
 // but restore the targetRefs of the policies.
 //
 // Unlike [runKeepingOwners], it does not replace all of managedFields. istiod may
@@ -30,37 +30,42 @@ const restoreOwnersTemplate = `jsonpath=[{range .metadata.managedFields[?(@.mana
 const appendOwner = `{"{"}op: add, path: /metadata/managedFields/-, value: `
 
 // isManagedByHelm reports whether o belongs to a Helm release, including one that
-// Flux installs. Only Flux's Kustomizations take over the fields of kubectl.
+// Flux installs.
 func (o *kubeObject) isManagedByHelm() bool {
 	return o.knownManager() == "Helm" || o.Metadata.Labels["helm.toolkit.fluxcd.io/name"] != ""
 }
 
-// A helmEdit holds the arguments of three kubectl commands. The output of read is
+// An unownedEdit holds the arguments of three kubectl commands. The output of read is
 // the last argument of restore.
-type helmEdit struct{ read, edit, restore []string }
+type unownedEdit struct{ read, edit, restore []string }
 
-// helmEdit returns nil unless s edits an object that Helm manages.
-func (s *KubectlStep) helmEdit() *helmEdit {
+// unownedEdit returns nil unless s is an edit whose fields kubectl must not own.
+func (s *KubectlStep) unownedEdit() *unownedEdit {
 	o := s.target
-	if o == nil || s.patch.mergePatch == nil || !o.isManagedByHelm() || len(o.Metadata.ManagedFields) == 0 {
+	if o == nil || s.patch.mergePatch == nil || len(o.Metadata.ManagedFields) == 0 {
 		return nil
 	}
-	helm := cmp.Or(o.Metadata.ManagedFields.Deployer(), "helm")
-	return &helmEdit{
-		read:    o.command("get", "-o", fmt.Sprintf(restoreOwnersTemplate, helm)),
+	keepsOwners := o.isManagedByHelm() || (o.isAppliedServerSide() && !o.Metadata.ManagedFields.TakesOverEdits())
+	// If kubectl owns the new target of a policy, a release that lacks it stops with a conflict.
+	if !keepsOwners || s.retargetsPolicy() {
+		return nil
+	}
+	deployer := cmp.Or(o.Metadata.ManagedFields.Deployer(), stringAt(o.serverSideEntry(), "manager"), "helm")
+	return &unownedEdit{
+		read:    o.command("get", "-o", fmt.Sprintf(restoreOwnersTemplate, deployer)),
 		edit:    append(slices.Clip(s.Args), "--field-manager", editManager),
 		restore: o.command("patch", "--type", "json", "-p"),
 	}
 }
 
-func (e *helmEdit) shellCommand(k kubectl.Command) string {
+func (e *unownedEdit) shellCommand(k kubectl.Command) string {
 	// With "set -e", a shell would ignore the failure of a command that && follows.
 	return fmt.Sprintf(`owners=$(%s); %s; %s "$owners"`, k.CommandLine(e.read...), k.CommandLine(e.edit...), k.CommandLine(e.restore...))
 }
 
 // run returns the output of the edit. It only warns if the owners cannot be restored,
 // because that must not stop a rollback.
-func (e *helmEdit) run(ctx context.Context, k kubectl.Command, log io.Writer) ([]byte, error) {
+func (e *unownedEdit) run(ctx context.Context, k kubectl.Command, log io.Writer) ([]byte, error) {
 	owners, ownersErr := k.Run(ctx, "", e.read...)
 	output, err := k.Run(ctx, "", e.edit...)
 	if err != nil {
@@ -70,7 +75,7 @@ func (e *helmEdit) run(ctx context.Context, k kubectl.Command, log io.Writer) ([
 		_, ownersErr = k.Run(context.WithoutCancel(ctx), "", append(slices.Clip(e.restore), string(owners))...)
 	}
 	if ownersErr != nil {
-		fmt.Fprintf(log, "warning: kubectl now owns the edited fields, so a Helm rollback may keep them: %s\n", oneLine(ownersErr))
+		fmt.Fprintf(log, "warning: kubectl now owns the edited fields, so a rollback may keep them: %s\n", oneLine(ownersErr))
 	}
 	return output, nil
 }

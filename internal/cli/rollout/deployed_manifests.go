@@ -1,0 +1,136 @@
+package rollout
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+// This file finds out which waypoints the manifest of a live object names. The live
+// labels do not show that, because a command may have changed them since the last sync.
+
+// These annotations name the Helm release of an object.
+const (
+	helmReleaseAnnotation   = "meta.helm.sh/release-name"
+	helmNamespaceAnnotation = "meta.helm.sh/release-namespace"
+)
+
+// manifestWaypoints returns the waypoints that the labels in the deployed manifest
+// of o name. That includes "none". It returns an error if it cannot read a Helm release.
+func (sn *Snapshot) manifestWaypoints(o *kubeObject) ([]string, error) {
+	if o.helmRelease() != "" && !o.isAppliedServerSide() {
+		// Helm 3 does not come to own a label that is set already.
+		objects, err := sn.readRelease(o.helmRelease())
+		i := slices.IndexFunc(objects, func(m jsonObject) bool {
+			namespace := cmp.Or(stringAt(m, "metadata", "namespace"), o.namespace())
+			return m["kind"] == o.Kind && stringAt(m, "metadata", "name") == o.Metadata.Name && namespace == o.namespace()
+		})
+		if i < 0 {
+			return nil, err
+		}
+		return labeledWaypoints(objects[i], o.namespace(), anyLabel), nil
+	}
+	if list, isRecorded := o.recordedWaypoints(); isRecorded {
+		return list, nil
+	}
+	// After a change to server-side apply, the record of client-side apply is outdated.
+	if manifest := o.lastApplied(); manifest != nil && !o.isAppliedServerSide() {
+		return labeledWaypoints(manifest, o.namespace(), anyLabel), nil
+	}
+	if len(o.Metadata.ManagedFields) == 0 {
+		return labeledWaypoints(o.decode(), o.namespace(), anyLabel), nil
+	}
+	return labeledWaypoints(o.decode(), o.namespace(), o.isOwnedByInstaller), nil
+}
+
+// labeledWaypoints returns the waypoints, as NAMESPACE/NAME, that an object of the
+// given namespace names in the labels whose paths include accepts.
+func labeledWaypoints(o jsonObject, namespace string, include func(path []string) bool) (waypoints []string) {
+	for _, path := range waypointLabelPaths() {
+		labels, key := objectAt(o, path[:len(path)-1]...), path[len(path)-1]
+		if name := stringAt(labels, key); name != "" && include(path) {
+			addOnce(&waypoints, "%s", waypointRef{cmp.Or(stringAt(labels, key+"-namespace"), namespace), name})
+		}
+	}
+	return waypoints
+}
+
+func anyLabel([]string) bool { return true }
+
+// lastApplied returns the record of client-side apply, which Argo CD keeps too, or
+// nil if o has none.
+func (o *kubeObject) lastApplied() (manifest jsonObject) {
+	_ = json.Unmarshal([]byte(o.Metadata.Annotations[lastAppliedAnnotation]), &manifest) // most objects have none
+	return manifest
+}
+
+// isOwnedByInstaller reports whether a tool that installs manifests owns the field
+// of o at path.
+func (o *kubeObject) isOwnedByInstaller(path []string) bool {
+	return slices.ContainsFunc(o.Metadata.ManagedFields, func(entry jsonObject) bool {
+		return isInstaller(entry) && lookupPath(entry, ownedFieldPath(path)...) != nil
+	})
+}
+
+// ownedFieldPath returns the path at which an entry of managedFields lists the field at path.
+func ownedFieldPath(path []string) []string {
+	fields := []string{"fieldsV1"}
+	for _, name := range path {
+		fields = append(fields, "f:"+name)
+	}
+	return fields
+}
+
+// helmRelease returns the Helm release of o as NAMESPACE/NAME, or "" if it has none.
+func (o *kubeObject) helmRelease() string {
+	name := o.Metadata.Annotations[helmReleaseAnnotation]
+	if name == "" || !o.isManagedByHelm() {
+		return ""
+	}
+	return cmp.Or(o.Metadata.Annotations[helmNamespaceAnnotation], o.namespace()) + "/" + name
+}
+
+// readHelmRelease returns the objects in the deployed revision of a Helm release,
+// whose name has the form NAMESPACE/NAME. Helm keeps each revision in a Secret.
+func readHelmRelease(ctx context.Context, k kubectl.Command, release string) (objects []jsonObject, err error) {
+	namespace, name, _ := strings.Cut(release, "/")
+	var secrets struct {
+		Items []struct{ Data struct{ Release []byte } }
+	}
+	if err := k.Get(ctx, &secrets, "secrets", "-n", namespace, "-l", "owner=helm,status=deployed,name="+name); err != nil {
+		return nil, err
+	}
+	if len(secrets.Items) != 1 {
+		return nil, fmt.Errorf("found %d Secrets with a deployed revision", len(secrets.Items))
+	}
+	record, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(secrets.Items[0].Data.Release)))
+	if err != nil {
+		return nil, err
+	}
+	var revision struct{ Manifest string }
+	if err := json.NewDecoder(record).Decode(&revision); err != nil {
+		return nil, err
+	}
+	// Helm writes this separator before each object.
+	for document := range strings.SplitSeq("\n"+revision.Manifest, "\n---\n# Source: ") {
+		var o jsonObject
+		if yaml.Unmarshal([]byte("# "+document), &o) != nil { // the error could quote a Secret
+			return nil, fmt.Errorf("the manifest of release %s is not valid YAML", release)
+		}
+		objects = append(objects, o)
+		for _, item := range listAt(o, "items") {
+			objects = append(objects, objectAt(item))
+		}
+	}
+	return objects, nil
+}

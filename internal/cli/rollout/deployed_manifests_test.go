@@ -1,0 +1,64 @@
+package rollout
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// releaseSecrets returns a kubectl that lists a Secret of Helm for each manifest.
+func releaseSecrets(t *testing.T, manifests ...string) kubectl.Command {
+	var items []jsonObject
+	for _, manifest := range manifests {
+		var record bytes.Buffer
+		w := gzip.NewWriter(&record)
+		testutil.Must(w.Write([]byte(encodeJSON(jsonObject{"manifest": manifest}))))
+		testutil.NoError(t, w.Close())
+		items = append(items, jsonObject{"data": jsonObject{"release": base64.StdEncoding.AppendEncode(nil, record.Bytes())}})
+	}
+	return kubectl.Command{"sh", "-c", `printf %s "$0"`, encodeJSON(jsonObject{"items": items})}
+}
+
+func TestReadHelmRelease(t *testing.T) {
+	const manifest = `---
+# Source: shop/templates/config.yaml
+kind: ConfigMap
+data:
+  nested: |
+    ---
+    # Source: other/templates/a.yaml
+    kind: Nested
+---
+# Source: shop/templates/empty.yaml
+# nothing
+---
+# Source: shop/templates/list.yaml
+kind: List
+items: [{kind: Service}]
+`
+	objects, err := readHelmRelease(t.Context(), releaseSecrets(t, manifest), "shop/app")
+	testutil.NoError(t, err)
+	var kinds []string
+	for _, o := range objects {
+		kinds = append(kinds, strings.Fields(stringAt(o, "kind"))...)
+	}
+	if want := []string{"ConfigMap", "List", "Service"}; !slices.Equal(kinds, want) {
+		t.Errorf("got the kinds %q, want %q", kinds, want)
+	}
+
+	for want, k := range map[string]kubectl.Command{
+		"found 0 Secrets":   releaseSecrets(t),
+		"is not valid YAML": releaseSecrets(t, "---\n# Source: a\npassword: *hunter2"),
+	} {
+		_, err := readHelmRelease(t.Context(), k, "shop/app")
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("got error %v, want %q without the password", err, want)
+		}
+	}
+}
