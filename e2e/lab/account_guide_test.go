@@ -33,6 +33,14 @@ enroll
 k rollout status deployment/ingress-istio --timeout 1m
 `
 
+// applyCallers returns the script that deploys the waypoint's policy, with one more target.
+func applyCallers(target string) string {
+	return `object security.istio.io/v1 AuthorizationPolicy callers "
+		targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: waypoint}, ` + target + `],
+		rules: [{from: [{source: {principals: [cluster.local/ns/$NS/sa/client]}}]},
+			{from: [{source: {principals: [cluster.local/ns/$NS/sa/ingress-istio]}}], to: [{operation: {methods: [GET]}}]}]"`
+}
+
 // testAccountGuide runs the commands of docs/guides/service-account-waypoint.md for
 // Services that are protected as in the security guide. After each command, a
 // stranger must still be denied everywhere, and the other clients must still work.
@@ -74,8 +82,7 @@ func (mt *meshTest) testAccountGuide(ctx context.Context, t *testing.T) {
 		testutil.Within(a.t, time.Minute, func() error { return errors.Join(admitted.check(true), denied.check(true)) })
 	})
 	stage("the security guide", func(a *accountTest) {
-		a.run(`policy callers "$(on Gateway waypoint), rules: [{from: [{source: {principals: [cluster.local/ns/$NS/sa/client]}}]},
-			{from: [{source: {principals: [cluster.local/ns/$NS/sa/ingress-istio]}}], to: [{operation: {methods: [GET]}}]}]"`, 0)
+		a.run(applyCallers(""), 0)
 		a.run(applyBlock(security)+find(security, "(kubectl label service .*)"), 0)
 		testutil.Within(a.t, 30*time.Second, func() error {
 			return errors.Join(admitted.check(true), denied.check(false))
@@ -85,6 +92,10 @@ func (mt *meshTest) testAccountGuide(ctx context.Context, t *testing.T) {
 		a.run(find(guide, "(?m)^(waypoint apply .*)"), 2, "sa/cart-waypoint")
 	})
 	a.run(applyBlock(guide), 0)
+	stage("apply stops while a manifest lacks the new Gateway", func(a *accountTest) {
+		out := a.run(find(guide, "(?m)^(waypoint apply .*)"), 2, "is managed by kubectl apply")
+		a.run(applyCallers(find(out, "run the command again: (.*)")), 0)
+	})
 	commands := regexp.MustCompile("(?m)^waypoint .*").FindAllString(guide, -1)
 	if len(commands) != 4 {
 		t.Fatalf("the guide has the commands %q, want apply, status, canary and delete", commands)

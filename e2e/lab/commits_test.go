@@ -22,6 +22,7 @@ write_policy() { write security.istio.io/v1 AuthorizationPolicy read "$1, $GET";
 helm3() { $HELM/helm3 upgrade --install app . -n $NS --take-ownership; }
 helm4() { $HELM/helm4 upgrade --install app . -n $NS --take-ownership; }
 rollback() { $HELM/helm4 rollback app $1 -n $NS; }
+client_side() { k apply -f templates; }
 argo() { k apply --field-manager argocd-controller -f templates; }
 server_side() { k apply --server-side --force-conflicts --field-manager deployer -f templates; }
 `
@@ -40,13 +41,17 @@ func (mt *meshTest) testCommits(ctx context.Context, t *testing.T) {
 	tests := map[string]func(*commitTest){
 		"helm-rollback": (*commitTest).rollbackAfterMove,
 		"helm-canary":   (*commitTest).rollbackAfterPromotion,
+		"kubectl-apply": func(c *commitTest) { c.revertAfterMove("client_side") },
 	}
 	if isLongRun() {
+		tests["server-side-revert"] = func(c *commitTest) { c.revertAfterMove("server_side") }
+		tests["helm-uncommitted"] = (*commitTest).rollbackBeforeCommit
+		tests["helm-forced"] = (*commitTest).releaseAfterForce
 		tests["helm-first"] = (*commitTest).firstWaypoint
 		tests["helm-image"] = (*commitTest).adoptedImage
 		tests["helm-pods"] = (*commitTest).podTemplate
 		tests["helm-client-side"] = (*commitTest).clientSideHelm
-		for _, tool := range []string{"helm4", "argo", "server_side"} {
+		for _, tool := range []string{"helm3", "helm4", "argo", "client_side", "server_side"} {
 			tests["delete-"+strings.ReplaceAll(tool, "_", "-")] = func(c *commitTest) { c.deleteAfterCommit(tool) }
 		}
 	}
@@ -102,15 +107,42 @@ func (c *commitTest) expectLabels(waypoint, canary, weight string) {
 
 // releaseGatewayPolicy makes two releases. In the first, the policy targets only the
 // namespace's waypoint, so a label that survives a rollback would allow POST.
-func (c *commitTest) releaseGatewayPolicy() {
-	c.run(`enroll; write_policy "$(on Gateway waypoint)"; helm4`, 0)
+func (c *commitTest) releaseGatewayPolicy(tool string) {
+	c.run(`enroll; write_policy "$(on Gateway waypoint)"; cp -r templates first; `+tool, 0)
 	c.await("cart", enforced)
 	c.run("own cart", 2, "add Gateway cart-waypoint to the targetRefs")
-	c.run(`write_policy "$(on Gateway 'waypoint}, {kind: Gateway, group: gateway.networking.k8s.io, name: cart-waypoint')"; helm4`, 0)
+	c.run(`write_policy "$(on Gateway 'waypoint}, {kind: Gateway, group: gateway.networking.k8s.io, name: cart-waypoint')"; `+tool, 0)
+}
+
+// revertAfterMove deploys the unchanged manifests after a move, then the commit, and
+// then the first manifests.
+func (c *commitTest) revertAfterMove(tool string) {
+	c.releaseGatewayPolicy(tool)
+	c.run("own cart; "+tool+"; w status cart-waypoint --wait 1m", 0, "policy read applies to gateway cart-waypoint")
+	c.await("cart", enforced)
+	c.run("w canary 0% --service-account cart --yes", 0)
+	c.commit("own cart")
+	c.run(tool+"; cp first/* templates; "+tool, 0)
+	c.expectLabels("", "", "")
+	c.await("cart", enforced)
+}
+
+func (c *commitTest) rollbackBeforeCommit() {
+	c.releaseGatewayPolicy("helm4")
+	c.run("own cart; w delete cart-waypoint; rollback 1", 0)
+	c.expectLabels("", "", "")
+	c.await("cart", enforced)
+}
+
+func (c *commitTest) releaseAfterForce() {
+	c.run(`enroll; write_policy "$(on Gateway waypoint)"; helm4; own cart --force`, 0)
+	c.run("helm4", 1, "conflict")
+	c.run("k get authorizationpolicy read -o yaml", 0, "name: cart-waypoint")
+	c.await("cart", enforced)
 }
 
 func (c *commitTest) rollbackAfterMove() {
-	c.releaseGatewayPolicy()
+	c.releaseGatewayPolicy("helm4")
 	c.commit("own cart")
 	c.run("helm4", 0, "REVISION: 3")
 	c.expectLabels("cart-waypoint", "", "")
@@ -129,7 +161,7 @@ func (c *commitTest) rollbackAfterMove() {
 
 func (c *commitTest) rollbackAfterPromotion() {
 	const promote = "w canary 100% --service-account cart --verify 0"
-	c.releaseGatewayPolicy()
+	c.releaseGatewayPolicy("helm4")
 	c.commit("own cart --canary 10%")
 	c.run("helm4", 0, "REVISION: 3")
 	c.expectLabels("", "cart-waypoint", "10")
@@ -166,11 +198,11 @@ func (c *commitTest) adoptedImage() {
 	c.run("$HELM/helm4 rollback app 2 -n $NS --force-conflicts; "+image, 0, "["+WaypointImage+"]")
 }
 
-// clientSideHelm commits a move with Helm 3, which leaves no trace of that.
+// clientSideHelm commits a move with Helm 3, which leaves no trace of that in the Service.
 func (c *commitTest) clientSideHelm() {
 	c.run("enroll; helm3", 0)
 	c.commit("own cart")
-	c.run("helm3; w delete cart-waypoint", 0, "not checked: whether the manifest of Service cart names waypoint")
+	c.run("helm3; w delete cart-waypoint", 2, "Service cart is managed by Helm, whose next sync")
 	c.run("$HELM/helm3 rollback app 1 -n $NS; k get gateway.gateway.networking.k8s.io cart-waypoint", 0)
 	c.expectLabels("", "", "")
 	c.await("cart", enforced)
@@ -197,6 +229,8 @@ func (c *commitTest) deleteAfterCommit(tool string) {
 	c.run("w canary 0% --service-account cart --yes", 0)
 	c.commit("own cart")
 	c.run(tool+"; w delete cart-waypoint --yes", 2, "to fix: move Service cart off the waypoint in its manifest")
+	c.run("w canary 0% --service-account cart --yes; w delete cart-waypoint --yes", 2, "it needs istio.io/use-waypoint=waypoint")
+	c.run(tool, 0)
 
 	c.commit("w delete cart-waypoint --force --dry-run")
 	c.run(tool+"; w delete cart-waypoint --yes; "+tool, 0)

@@ -63,7 +63,7 @@ func (mt *meshTest) testOwnership(ctx context.Context, t *testing.T) {
 		{"helm3", helm + "/helm3 upgrade --install app .", "Helm"},
 		{"helm4", helm + "/helm4 upgrade --install app .", "Helm"},
 		{"server-side", "kubectl apply --server-side --field-manager deployer -f templates", "the field manager deployer"},
-		{"client-side", "kubectl apply -f templates", ""},
+		{"client-side", "kubectl apply -f templates", "kubectl apply"},
 	} {
 		t.Run(tool.namespace, func(t *testing.T) {
 			t.Parallel()
@@ -97,13 +97,9 @@ func (mt *meshTest) testOwner(ctx context.Context, t *testing.T, namespace, comm
 	}
 
 	apply := "waypoint apply --service-account default --image " + WaypointImage + in
-	if owner == "" {
-		cli.run(ctx, t, apply, "0", "the next kubectl apply will remove it")
-	} else {
-		cli.run(ctx, t, apply+" --yes", "2", "AuthorizationPolicy no-put is managed by "+owner, "Nothing was changed")
-		deploy("", ", {kind: Gateway, group: gateway.networking.k8s.io, name: default-waypoint}", "")
-		cli.run(ctx, t, apply, "0")
-	}
+	cli.run(ctx, t, apply+" --yes", "2", "AuthorizationPolicy no-put is managed by "+owner, "Nothing was changed")
+	deploy("", ", {kind: Gateway, group: gateway.networking.k8s.io, name: default-waypoint}", "")
+	cli.run(ctx, t, apply, "0")
 
 	switchTo := "waypoint switch --verify 0" + in + " --image "
 	cli.run(ctx, t, switchTo+WaypointImage, "0", owner)

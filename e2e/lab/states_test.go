@@ -20,11 +20,16 @@ import (
 // Whatever they create has the label state=extra.
 const stateFunctions = `set -e
 k() { kubectl -n states "$@"; }
-object() {
+manifest() {
 	echo "{apiVersion: $1, kind: $2, metadata: {name: $3, namespace: ${NS:-states}, labels: {state: extra$LABELS},
-		annotations: {$ANNOTATIONS}}, spec: {$4}}" | kubectl apply -f -
+		annotations: {$ANNOTATIONS}}, spec: {$4}}"
 }
-policy() { object security.istio.io/v1 AuthorizationPolicy "$@"; }
+object() { manifest "$@" | kubectl apply -f -; }
+# The commands would not edit a policy that "kubectl apply" has deployed.
+policy() {
+	set -- security.istio.io/v1 AuthorizationPolicy "$@"
+	manifest "$@" | kubectl create -f - 2>/dev/null || manifest "$@" | kubectl replace -f -
+}
 service() { object v1 Service "$1" "selector: {app: cart}, ports: [{name: ${3:-http}, port: 80, targetPort: 5000}]$2"; }
 on() { echo "targetRefs: [{kind: $1, group: '$([ $1 = Service ] || echo gateway.networking.k8s.io)', name: $2}]"; }
 pods() { policy pods "selector: {matchLabels: {app: cart}}, action: $1, rules: [{from: [{source: {$2}}]}]"; }

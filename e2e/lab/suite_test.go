@@ -126,6 +126,7 @@ func (mt *meshTest) commandSteps() []step {
 		{"the printed kubectl commands work", mt.testPrintedCommands},
 		{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
 		{"an account's waypoint survives later changes", mt.testAccounts},
+		{"no command leaves a Service open or broken by default", mt.testDefaults},
 		{"the guide to an account's waypoint keeps strangers out", mt.testAccountGuide},
 		{"the least-privilege guide closes a namespace", mt.testLeastPrivilegeGuide},
 		{"the upgrade guide replaces the image", mt.testUpgradeGuide},
