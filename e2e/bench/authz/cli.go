@@ -38,8 +38,9 @@ type CLIBenchmarkCase struct {
 }
 
 // lintMemoryLimitBytes is the maximum memory that lint may use on the largest
-// directory, in bytes.
-const lintMemoryLimitBytes = 500e6
+// directory, in bytes. It is the policy commands' soft limit of 700 MiB, with room
+// for the program itself.
+const lintMemoryLimitBytes = 800e6
 
 // CLISubcommandsToBenchmark lists the subcommands that read large directories.
 var CLISubcommandsToBenchmark = []CLIBenchmarkCase{
@@ -224,7 +225,7 @@ func (r *Report) checkSubcommands() ([]TargetResult, error) {
 		Benchmark:      "authz lint",
 		Unit:           "heap-bytes",
 		Limit:          lintMemoryLimitBytes,
-		FormattedLimit: "< 500 MB",
+		FormattedLimit: "< 800 MB",
 	}
 	return append(out, TargetResult{t, most, most <= t.Limit}), nil
 }

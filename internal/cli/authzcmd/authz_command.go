@@ -36,7 +36,7 @@ waypoint, ztunnel, sidecar or gateway.`,
 			// These commands have nothing to drain, so let Ctrl-C stop a long
 			// search immediately.
 			signal.Reset(syscall.SIGINT, syscall.SIGTERM)
-			reduceGCFrequency(700 << 20)
+			reduceGCFrequency()
 		},
 	}
 	for _, group := range []struct {
@@ -77,15 +77,17 @@ func completeSharedFlags(c *cobra.Command) {
 	}
 }
 
+// softMemoryLimit is the heap size, in bytes, near which garbage collection
+// becomes more frequent. It is chosen to fit a small CI runner.
+const softMemoryLimit = 700 << 20
+
 // reduceGCFrequency makes the garbage collector run less often than Go's
 // default. Most allocations of a command stay live until it exits, and scanning
-// them repeatedly took a third of the run time for a large directory. limit is
-// a heap size in bytes, chosen to fit a small CI runner. Garbage collection
-// becomes more frequent near that size. If GOGC or GOMEMLIMIT is set in the
-// environment, reduceGCFrequency does nothing.
-func reduceGCFrequency(limit int64) {
+// them repeatedly took a third of the run time for a large directory. If GOGC
+// or GOMEMLIMIT is set in the environment, reduceGCFrequency does nothing.
+func reduceGCFrequency() {
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetGCPercent(400)
-		debug.SetMemoryLimit(limit)
+		debug.SetMemoryLimit(softMemoryLimit)
 	}
 }
