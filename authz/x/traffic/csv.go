@@ -84,7 +84,7 @@ func (p *csvParser) newRowReader(from io.Reader) *csv.Reader {
 }
 
 func (p *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry)) error {
-	bounded := &rowLimitReader{src: from}
+	bounded := &limitReader{src: from, err: fmt.Errorf("a row exceeds %d KiB; check for an unclosed quote", maxLineBytes>>10)}
 	rows := p.newRowReader(bounded)
 	for {
 		bounded.remainingBytes = maxLineBytes + 2*formatDetectionBytes
@@ -212,21 +212,4 @@ func sortColumns(row []string) []int {
 	}
 	slices.SortStableFunc(out, func(a, b int) int { return len(row[b]) - len(row[a]) })
 	return out
-}
-
-// A rowLimitReader limits the number of bytes that are read for one CSV row.
-// Without a limit, an unclosed quote would load the rest of the file into
-// memory.
-type rowLimitReader struct {
-	src            io.Reader
-	remainingBytes int
-}
-
-func (r *rowLimitReader) Read(p []byte) (int, error) {
-	if r.remainingBytes <= 0 {
-		return 0, fmt.Errorf("a row exceeds %d KiB; check for an unclosed quote", maxLineBytes>>10)
-	}
-	n, err := r.src.Read(p[:min(len(p), r.remainingBytes)])
-	r.remainingBytes -= n
-	return n, err
 }
