@@ -29,9 +29,12 @@ func (pg *PolicyGenerator) recordReporter(e *LogEntry, service istio.Object) {
 	seen := pg.reporters[service]
 	seen.pods = seen.pods || e.atDestination
 	seen.client = seen.client || e.loggedByClientProxy
-	seen.unidentifiedClient = seen.unidentifiedClient || e.identityNotLogged
+	seen.unidentifiedClient = seen.unidentifiedClient || e.hidesClient()
 	pg.reporters[service] = seen
 }
+
+// hidesClient reports whether e is from a client's proxy, and lacks that client's identity.
+func (e *LogEntry) hidesClient() bool { return e.loggedByClientProxy && e.Logged&Identity == 0 }
 
 // recordLeftOut records that no rule allows e, a request to the given target that was served.
 func (pg *PolicyGenerator) recordLeftOut(to policyTarget, reason string, e *LogEntry) {
@@ -39,7 +42,8 @@ func (pg *PolicyGenerator) recordLeftOut(to policyTarget, reason string, e *LogE
 	if pg.leftOut == nil {
 		pg.leftOut = map[policyTarget]error{}
 	}
-	if pg.leftOut[to] != nil {
+	// The pods' own entries name a client whose proxy does not.
+	if pg.leftOut[to] != nil || (reason == skipNoZtunnelIdentity && e.hidesClient()) {
 		return
 	}
 	request := ObservedRequest{Client: e.clientName(), Method: e.Method, Path: e.Path}

@@ -45,6 +45,11 @@ func TestSuggestLocksOutNoUnseenCaller(t *testing.T) {
 			log + `{"method":"GET","path":"/a","code":200,"cluster":"outbound|80||cart.shop.svc.cluster.local","principal":"-"}` + "\n",
 			"a sidecar or gateway",
 		},
+		{
+			"client's log without identities", mesh,
+			log + `{"method":"GET","path":"/a","code":200,"cluster":"outbound|80||cart.shop.svc.cluster.local"}` + "\n",
+			"a sidecar or gateway",
+		},
 	} {
 		cases = append(cases,
 			missingWaypointCase{c.name, c.mesh, c.log, "", exitError, c.caller},

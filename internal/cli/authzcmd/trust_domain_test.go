@@ -1,6 +1,9 @@
 package authzcmd
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -89,6 +92,25 @@ func TestReplayAsksForTrustDomain(t *testing.T) {
 		{"the mesh's own", mesh, log, "--trust-domain corp.example", exitOK, "1 allowed"},
 		{"federated", mesh, log, "--trust-domain cluster.local", exitDenied, "1 denied"},
 	})
+}
+
+func TestReadyAsksForTrustDomain(t *testing.T) {
+	prometheus := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var series string
+		if strings.Contains(r.FormValue("query"), "istio_requests_total") {
+			series = `{"metric":{"reporter":"waypoint","source_principal":"spiffe://corp.example/ns/web/sa/front","response_code":"200",` +
+				`"destination_service":"cart.shop.svc.cluster.local","destination_service_namespace":"shop"},` +
+				`"values":[[` + r.FormValue("end") + `,"1"]]}`
+		}
+		fmt.Fprintf(w, `{"status":"success","data":{"resultType":"matrix","result":[%s]}}`, series)
+	}))
+	defer prometheus.Close()
+	mesh := tempFile(t, "m.yaml", waypointMesh()+policyYAML("cart", cartTargetRef+onlyFront))
+	ready := []string{"ready", "-f", mesh, "--stable-for", "1h", "--prometheus", prometheus.URL}
+	expectAuthzOutput(t, exitError, "pass it in --trust-domain", ready...)
+	if out, _ := runAuthz(t, append(ready, "--trust-domain", "corp.example")...); !strings.Contains(out, "callers seen: 1") {
+		t.Errorf("ready gives no result with --trust-domain:\n%s", out)
+	}
 }
 
 func TestSuggestAsksForTrustDomain(t *testing.T) {
