@@ -73,7 +73,8 @@ func (l *linter) checkLockouts(
 func (l *linter) isPortMeantToBeOpen(hop proxypath.Hop, denyRule authz.Source, isClosed bool) bool {
 	onServicePort := *hop.Pods
 	onServicePort.Port = hop.Waypoint.Port
-	if _, ok := l.evaluator.DeniesHop(proxypath.Hop{Waypoint: hop.Waypoint, Pods: &onServicePort}); !ok && denyRule.IsZero() {
+	_, isDenied := l.evaluator.DeniesHop(proxypath.Hop{Waypoint: hop.Waypoint, Pods: &onServicePort})
+	if !isDenied && denyRule.IsZero() {
 		return true
 	}
 	listsPort := func(c dnf.Constraint) bool {

@@ -74,7 +74,8 @@ func (s *Set) SelectorForService(service *istio.Service) map[string]string {
 		}
 	}
 	for i := range s.Mesh.Services {
-		if other := &s.Mesh.Services[i]; other.Namespace == service.Namespace && !mesh.Selects(other.Selector, service.Selector) {
+		other := &s.Mesh.Services[i]
+		if other.Namespace == service.Namespace && !mesh.Selects(other.Selector, service.Selector) {
 			others = append(others, other.Selector)
 		}
 	}

@@ -73,7 +73,8 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 	if !q.DestinationIP.IsValid() {
 		facts.add(DestinationAddress, formatAddresses(witness.Addresses(atWaypoint, dnf.DestinationIP)))
 	}
-	facts.add(WaypointAddress, sourceAddresses(q, behindWaypoint, seesForwardedFor, e.Manifests.AddressesOf(waypoints...)))
+	waypointAddresses := e.Manifests.AddressesOf(waypoints...)
+	facts.add(WaypointAddress, sourceAddresses(q, behindWaypoint, seesForwardedFor, waypointAddresses))
 	// An unknown port matches every DENY rule and no ALLOW rule, so it cannot cause an ALLOW.
 	if decision, _ := a.PolicyDecision(); decision == Deny || decision == DelegateToProvider {
 		facts.add(Port, e.destinationPorts(a, withoutPort))

@@ -273,7 +273,9 @@ const mergesRoutesSince istio.Version = 30 << 8 // 1.30.0
 // mergeAtWaypoint removes a VirtualService from two groups of routes if a waypoint in
 // namespace gets its rules after those of the other group. istiod puts the HTTPRoutes of
 // that namespace first, whatever their age.
-func (f *pathFinder) mergeAtWaypoint(groups [][]*mesh.Route, namespace string) (rest [][]*mesh.Route, after []*mesh.Route) {
+func (f *pathFinder) mergeAtWaypoint(
+	groups [][]*mesh.Route, namespace string,
+) (rest [][]*mesh.Route, after []*mesh.Route) {
 	if f.Version != istio.Newest && f.Version < mergesRoutesSince {
 		return groups, nil
 	}

@@ -33,7 +33,8 @@ func FindHops(set *manifest.Set) (all [][]Hop) {
 			isTargeted := func(w istio.Object) bool {
 				return set.IsTargeted(manifest.GatewayObject(w.Namespace, w.Name))
 			}
-			if len(candidates) == 1 && (set.IsTargeted(s.Object) || isTargeted(candidates[0]) || isEnrolledByScript(set, s.Object)) {
+			needsWaypoint := set.IsTargeted(s.Object) || slices.ContainsFunc(candidates, isTargeted)
+			if len(candidates) == 1 && (needsWaypoint || isEnrolledByScript(set, s.Object)) {
 				s.Waypoint = &candidates[0]
 				s.WaypointUnknown = true
 			}

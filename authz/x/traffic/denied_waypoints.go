@@ -9,7 +9,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A generated policy for pods admits the waypoint that the input gives their Service. This
@@ -58,7 +57,7 @@ func (pg *PolicyGenerator) checkForwarders(policies []GeneratedPolicy) error {
 			return p.Service != service && !sharesPods
 		})
 		for _, w := range slices.Concat(pg.forwarders[service], pg.routingWaypoints(service)) {
-			principal := istioname.Principal{TrustDomain: manifest.DefaultTrustDomain, Namespace: w.Namespace, ServiceAccount: w.Name}.String()
+			principal := manifest.DefaultTrustDomain + "/ns/" + w.Namespace + "/sa/" + w.Name
 			if pg.Mesh != nil {
 				principal = pg.Mesh.WaypointPrincipal(w)
 			}

@@ -59,7 +59,8 @@ func (pg *PolicyGenerator) CheckCallers(policies []GeneratedPolicy) error {
 	}
 	finder := directCallerFinder{PolicyGenerator: pg}
 	for _, p := range policies {
-		if err := pg.leftOut[policyTarget{p.Service, p.UsesWorkloadSelector}]; err != nil && pg.MinOccurrencesToAllow == 0 {
+		err := pg.leftOut[policyTarget{p.Service, p.UsesWorkloadSelector}]
+		if err != nil && pg.MinOccurrencesToAllow == 0 {
 			return err
 		}
 		if p.WaypointIdentity == "" {

@@ -78,13 +78,14 @@ func TestSuggestDeniesNoServedRequest(t *testing.T) {
 	with := func(old, value string) string { return log + strings.Replace(line, old, value, 1) }
 	noIdentities := strings.ReplaceAll(with("/a", "/checkout"), `,"principal":"spiffe://`+frontPrincipal+`"`, "")
 	plaintext := with("spiffe://"+frontPrincipal, "-")
+	fromSidecar := clusterLogLine("outbound|80||cart.shop.svc.cluster.local", 200)
 	mesh := waypointMesh()
 	runMissingWaypointCases(t, "suggest", []missingWaypointCase{
 		{"rare request", mesh, noIdentities, "", exitOK, "- /checkout"},
 		{"rare request with --least", mesh, noIdentities, "--least 2", exitOK, "too rare:\n#   1 request: GET /checkout"},
 		{"path that no rule can name", mesh, with("/a", "/a*"), "", exitError, served},
 		{"such a path that was not found", mesh, with(`/a","code":200`, `/a*","code":404`), "", exitOK, "name: cart-as-seen"},
-		{"such a path at ztunnel", ambientMesh(), strings.Replace(clusterLogLine("outbound|80||cart.shop.svc.cluster.local", 200), "/a", "/a*", 1), "", exitOK, "- " + frontPrincipal},
+		{"such a path at ztunnel", ambientMesh(), strings.Replace(fromSidecar, "/a", "/a*", 1), "", exitOK, "- " + frontPrincipal},
 		{"client without an identity", mesh, plaintext, "", exitError, served},
 		{"such a client with --least", mesh, plaintext, "--least 1", exitOK, "# Skipped 1 request"},
 		{"cut line", mesh, log + line[:40], "", exitError, "1 line could not be parsed"},

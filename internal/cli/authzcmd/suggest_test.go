@@ -185,7 +185,11 @@ func TestSuggestNamesOpenServices(t *testing.T) {
 		{"in a dry run", input(atWaypoint, samePods), suggest + " --dry-run", exitOK, "!shop/cart gets no policy"},
 		{"other pods", input(atWaypoint, second("", "selector: {app: idle}, ")), suggest, exitOK, secondOpen},
 		{"only the pods were called", input(atPods), suggest, exitOK, "Service/shop/cart gets no policy"},
-		{"the pods' policy closes a headless Service", input(atWaypoint+"\n"+atPods, second("", "clusterIP: None, selector: {app: cart}, ")), suggest, exitOK, "!stays open"},
+		{
+			"the pods' policy closes a headless Service",
+			input(atWaypoint+"\n"+atPods, second("", "clusterIP: None, selector: {app: cart}, ")),
+			suggest, exitOK, "!stays open",
+		},
 		{"an ALLOW policy", input(atWaypoint, samePods, policyYAML("p", onSecond)), suggest, exitOK, "!stays open"},
 		{"a policy for the Gateway", input(atWaypoint, samePods, policyYAML("p", onGateway)), suggest, exitOK, "!stays open"},
 		{"a policy for everybody's GET", input(atWaypoint, policyYAML("p", onGateway+onlyGet)), suggest, exitOK, "Service/shop/cart stays open"},
