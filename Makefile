@@ -51,7 +51,7 @@ GOVULNCHECK_VERSION := v1.11.0
 VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
-.PHONY: help env install-deps build demo test test-alone test-long race e2e fixture screenshot fuzz differential meshes sweep luajit mutants lab multicluster memory soak \
+.PHONY: help env install-deps build demo test test-alone test-long race e2e fixture screenshot fuzz differential backends meshes sweep luajit mutants lab multicluster memory soak \
 	conformance gateway-api istio-tests istio-releases client-go record bench bench-full bench-short bench-authz \
 	lint lint-go lint-js lint-links lint-shell lint-source lint-workflows vulncheck outdated image release clean
 
@@ -164,6 +164,10 @@ SEED ?= 1
 differential: ## Compare authz with Envoy on a million generated cases; options: SEED, PAIRS
 	cd e2e && go test -tags $(TAG),envoy -count=1 -v -timeout 2h ./policy/differential -pairs $(PAIRS) -seed $(SEED)
 
+backends: ## Try other spellings of a denied path on nginx, Caddy and Tomcat (requires root and Java)
+	e2e/policy/backends/install.sh $(CACHE)/backends
+	cd e2e && go test -tags $(TAG),backends -count=1 -v ./policy/backends -servers $(CACHE)/backends
+
 meshes: ## Compare the policy tools with istiod on generated meshes; options: SEED, MESHES
 	cd e2e && SEED=$(SEED) MESHES=$(or $(MESHES),1000) go test -tags $(TAG),envoy,prometheus -count=1 -v -timeout 4h ./policy/generated
 
@@ -251,7 +255,7 @@ bench-authz: ## Benchmark authz against Envoy, cedar-go and OPA, and write BENCH
 # The Go modules, and the build tags that enable all of their tests.
 MODULES ?= . e2e e2e/gatewayapi e2e/bench/authz e2e/browser release
 TAGS_. := --build-tags $(TAG),luajit,alone,source
-TAGS_e2e := --build-tags $(TAG),alone,cgroup,gigabyte,lab,multicluster,envoy,releases,sweep,zipkin,prometheus
+TAGS_e2e := --build-tags $(TAG),alone,backends,cgroup,gigabyte,lab,multicluster,envoy,releases,sweep,zipkin,prometheus
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab
 TAGS_e2e/bench/authz := --build-tags $(TAG),envoy
 

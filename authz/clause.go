@@ -93,6 +93,7 @@ type Header struct {
 	// pseudo is set by Compile for a pseudo-header, which has at most one
 	// value.
 	pseudo             bool
+	isHost             bool // set by Compile
 	joinsRepeatedLines bool // set by Compile; see OneLine
 	// hostPattern is the case-insensitive form of Pattern. Compile sets it for
 	// host clauses; see Pattern.caseInsensitive.

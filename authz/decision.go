@@ -39,6 +39,9 @@ type Decision struct {
 	// rbac_access_denied_matched_policy[none]. It is empty if the request is
 	// allowed.
 	Details string `json:"details,omitempty"`
+	// Reading is the interpretation of the request that is denied or logged, if the
+	// request as it was sent is not. It is otherwise nil. See [Request].CheckReadings.
+	Reading *Reading `json:"reading,omitempty"`
 }
 
 // String returns the decision as a sentence, such as "denied by

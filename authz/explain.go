@@ -81,13 +81,10 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 		return Explanation{Decision: Decision{Allowed: true}, Nearest: -1}
 	}
 	s = s.forRequest(r)
-	firstMatchIndex := s.firstMatch(r)
-	x := Explanation{Decision: s.defaultDecision, Nearest: -1}
-	if firstMatchIndex < len(s.policies) {
-		x.Decision = s.policies[firstMatchIndex].onMatch
-	}
 	e := s.newEvaluation(r)
 	defer e.releaseHeaders()
+	firstMatchIndex := s.firstMatch(&e)
+	x := Explanation{Decision: *e.decision(firstMatchIndex), Nearest: -1}
 	ranked := e.rankPolicies(len(s.policies))
 	top := pickPolicies(ranked, firstMatchIndex, n)
 	for _, at := range top {

@@ -29,6 +29,9 @@ func (x ChainExplanation) String() string {
 	if x.Verdict.Allowed {
 		text = "ALLOW: "
 	}
+	if r := x.Verdict.Reading; r != nil {
+		text += notation.Reading(r.Path, r.Host) + ": "
+	}
 	text += x.decisionReason()
 	if x.Verdict.Allowed && x.Verdict.Custom != nil {
 		text += "; an extension provider makes the final decision"

@@ -132,14 +132,17 @@ func (x *keyExtractor) extractFromClause(c Clause) []indexCondition {
 		if name == "host" { // as in requestEvaluator.headerLine
 			name = ":authority"
 		}
+		if name == ":path" {
+			return x.extractPathPattern(indexedAttribute{kind: attrHeader, name: name}, &c.Pattern)
+		}
 		if c.hostPattern != nil { // its keys are necessary in both modes
 			return x.extractPattern(indexedAttribute{kind: attrHeader, name: name}, c.hostPattern)
 		}
 		return x.extractPattern(indexedAttribute{kind: attrHeader, name: name}, &c.Pattern)
 	case *Path:
-		return x.extractPattern(indexedAttribute{kind: attrPath}, &c.Pattern)
+		return x.extractPathPattern(indexedAttribute{kind: attrPath}, &c.Pattern)
 	case *URITemplate:
-		return x.valuesRequiredByURITemplate(&c.Template)
+		return x.extractTemplate(&c.Template)
 	case *ServerName:
 		return x.extractPattern(indexedAttribute{kind: attrServerName}, &c.Pattern)
 	case *FilterStateIs:

@@ -20,6 +20,7 @@ type Pattern struct {
 	regex       *compiledRegex // for opRegex
 	// addressRanges holds the address ranges for opAddressInRanges.
 	addressRanges []netip.Prefix
+	anySpelling   *Pattern // for a path; set by prepareSpellings
 }
 
 type stringMatchType uint8
@@ -189,6 +190,9 @@ func equalFoldASCII(v, lower string) bool {
 }
 
 func lowerASCII(s string) string {
+	if !strings.ContainsFunc(s, func(c rune) bool { return 'A' <= c && c <= 'Z' }) {
+		return s
+	}
 	b := []byte(s)
 	for i, c := range b {
 		b[i] = lowerByte(c)

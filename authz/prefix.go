@@ -1,7 +1,9 @@
 package authz
 
 import (
+	"encoding/binary"
 	"slices"
+	"sort"
 	"strings"
 )
 
@@ -20,13 +22,17 @@ import (
 // A lookup uses binary search to find the last key that sorts at or before the
 // value. Every matching key is a prefix of that last key, so the parent links
 // lead to all matches. The table is equivalent to a trie without intermediate
-// nodes, and uses 20 bytes per key.
+// nodes, and uses 32 bytes per key.
 type affixTable struct {
 	keys               []string
 	parents            []int32 // -1 if no other key is a prefix
 	policiesByKeyIndex []indexRef
-	ignoreCase         bool // keys are lowercase; values are folded
-	isSuffixTable      bool // compare keys and values from the end
+	// words holds eight bytes of each key as a number, from the first byte at which any
+	// keys differ. Searching them is much faster than searching the keys.
+	words         []uint64
+	commonLen     int  // the number of bytes before those
+	ignoreCase    bool // keys are lowercase; values are folded
+	isSuffixTable bool // compare keys and values from the end
 }
 
 func newPrefixTable(entries map[string]indexRef, fold, backward bool) *affixTable {
@@ -50,7 +56,43 @@ func newPrefixTable(entries map[string]indexRef, fold, backward bool) *affixTabl
 		t.policiesByKeyIndex[i] = entries[text]
 		open = int32(i)
 	}
+	if len(t.keys) > 0 {
+		t.commonLen = t.commonPrefixOrSuffixLen(t.keys[0], t.keys[len(t.keys)-1], 0)
+	}
+	t.words = make([]uint64, len(t.keys))
+	for i, text := range t.keys {
+		t.words[i] = t.wordOf(text)
+	}
 	return t
+}
+
+// wordOf returns the eight bytes of s that follow commonLen, padded with zeros. The
+// order of the results is that of the strings, unless the results are equal.
+func (t *affixTable) wordOf(s string) (word uint64) {
+	const size = 8
+	n := min(len(s)-t.commonLen, size)
+	if n == size && !t.ignoreCase && !t.isSuffixTable { // the common case
+		return binary.BigEndian.Uint64([]byte(s[t.commonLen : t.commonLen+size]))
+	}
+	for i := range n {
+		word = word<<8 | uint64(t.foldedByteAt(s, t.commonLen+i))
+	}
+	return word << (8 * (size - n))
+}
+
+// keysWithWordOf returns the range of keys that have the same word as v, which must have
+// the bytes that all keys have in common.
+func (t *affixTable) keysWithWordOf(v string) (from, to int) {
+	word := t.wordOf(v)
+	from, found := slices.BinarySearch(t.words, word)
+	if !found {
+		return from, from
+	}
+	rest := t.words[from:]
+	if len(rest) == 1 || rest[1] != word {
+		return from, from + 1
+	}
+	return from, from + sort.Search(len(rest), func(i int) bool { return rest[i] > word })
 }
 
 func (t *affixTable) compareKeysForSorting(a, b string) int {
@@ -81,8 +123,11 @@ func (t *affixTable) valueMatchesKey(s, with string) bool {
 // the search range start with the same n bytes as v, so does every key between
 // them.
 func (t *affixTable) longestMatch(v string) int32 {
-	from, to := 0, len(t.keys) // keys[:from] <= v < keys[to:]
-	sharedFrom, sharedTo := 0, 0
+	if len(t.keys) == 0 || !t.hasCommonBytes(v) {
+		return -1
+	}
+	from, to := t.keysWithWordOf(v) // keys[:from] <= v < keys[to:]
+	sharedFrom, sharedTo := t.commonLen, t.commonLen
 	for from < to {
 		middle := int(uint(from+to) / 2)
 		text := t.keys[middle]
@@ -96,10 +141,20 @@ func (t *affixTable) longestMatch(v string) int32 {
 		}
 	}
 	i := int32(from) - 1
+	if i >= 0 {
+		sharedFrom = t.commonPrefixOrSuffixLen(t.keys[i], v, sharedFrom)
+	}
 	for i >= 0 && len(t.keys[i]) > sharedFrom {
 		i = t.parents[i]
 	}
 	return i
+}
+
+func (t *affixTable) hasCommonBytes(v string) bool {
+	if !t.ignoreCase && !t.isSuffixTable {
+		return strings.HasPrefix(v, t.keys[0][:t.commonLen])
+	}
+	return t.commonPrefixOrSuffixLen(t.keys[0], v, 0) >= t.commonLen
 }
 
 // commonPrefixOrSuffixLen returns the length of the common prefix (or suffix)

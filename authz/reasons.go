@@ -173,7 +173,8 @@ func (e *requestEvaluator) explainLeafClause(c Clause, negated bool) []Reason {
 	if negated {
 		x.Wanted = "not " + x.Wanted
 	}
-	if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
+	isForReading := e.scope == oneReading && testsPathOrHost(c)
+	if !isForReading && e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
 		x.Got += " (ambiguous)"
 	}
 	if claim, ok := c.(*MetadataIs); ok && e.lacksTokenFor(claim) {

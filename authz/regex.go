@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"unicode"
 )
 
 // maxRegexLength is the maximum length of a regular expression, in bytes. The
@@ -61,4 +62,16 @@ func (x *compiledRegex) match(v string) bool {
 		}
 	}
 	return false
+}
+
+// asciiPrefix returns a string of ASCII characters with which every match starts.
+func (x *compiledRegex) asciiPrefix() string {
+	prefix := x.literalPrefix
+	if x.re == nil && len(x.globs) == 1 {
+		prefix = x.globs[0].literals[0]
+	}
+	if end := strings.IndexFunc(prefix, func(c rune) bool { return c > unicode.MaxASCII }); end >= 0 {
+		return prefix[:end]
+	}
+	return prefix
 }

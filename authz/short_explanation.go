@@ -38,14 +38,13 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		return Why{Decision: Decision{Allowed: true}}
 	}
 	s = s.forRequest(r)
-	first := s.firstMatch(r)
-	w := Why{Decision: s.defaultDecision, Policies: len(s.policies)}
 	e := s.newEvaluation(r)
 	e.maxListedValues = maxListedAlternatives
 	defer e.releaseHeaders()
+	first := s.firstMatch(&e)
+	w := Why{Decision: *e.decision(first), Policies: len(s.policies)}
 	if first < len(s.policies) {
 		p := &s.policies[first]
-		w.Decision = p.onMatch
 		w.Looked = 1
 		w.Policy = PolicyExplanation{
 			Policy:   p.name,

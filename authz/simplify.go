@@ -88,7 +88,8 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 			h.pseudo = true
 		}
 		h.joinsRepeatedLines = OneLine(h.Name)
-		if h.Name == ":authority" || h.Name == "host" {
+		h.isHost = h.Name == ":authority" || h.Name == "host"
+		if h.isHost {
 			h.hostPattern = h.Pattern.caseInsensitive()
 		}
 		if h.Name == "" || h.Test > HeaderInRange {

@@ -28,6 +28,7 @@ type Template struct {
 	pathPrefixTokens []string
 	multiSegment     bool
 	literalSuffix    string
+	anySpelling      *Template // set by prepareSpellings
 }
 
 const (

@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"path"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
@@ -43,7 +42,7 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 		{"/a;b", "/a;b /a%3Bb"},
 		{
 			"/admin", "/admin /admin/ //admin /%61dmin /x/../admin /x%2F..%2Fadmin /x/..%5Cadmin /%2561dmin " +
-				"/x/%252e%252e/admin /admin%3Fx /admin%23x /admin%2F",
+				"/x/%252e%252e/admin /admin%3Fx /admin%23x /admin%2F /admin;x /ADMIN /admin.",
 		},
 		{"/100%/admin", "/100%25/admin /100%25/%2561dmin"}, // second decoding sees a stray "%"
 		{"/100%/admin", "/100%25/admi%256e"},
@@ -100,36 +99,15 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 		{"*.css", "/admin%3F.css", 403},
 		{"/pub/*", "/pub/%2500", 400},
 		// The longest ambiguous path allowed.
-		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-6) + "/", 200},
-		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-5) + "/", 400},
-		{"/pub/*", "/pub/" + strings.Repeat("a/", 4<<10), 400},
+		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-8) + "%20", 200},
+		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-7) + "%20", 400},
+		{"/pub/*", "/pub/" + strings.Repeat("a//", 4<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {
 		got, body := serveRequestTarget(t, loadPolicies(t,
 			fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target)
 		if got != c.want {
 			t.Errorf("ALLOW of %s: %.40s gets %d %.60s, want %d", c.allowed, c.target, got, body, c.want)
-		}
-	}
-}
-
-// TestEachPercentEncodingOfPathIsListedOnce verifies that Request.OtherPaths
-// lists each path that a handler might derive from the request, in each of its
-// percent-encoded forms, exactly once.
-func TestEachPercentEncodingOfPathIsListedOnce(t *testing.T) {
-	for target, want := range map[string][]string{
-		"/":             nil,
-		"/azAZ09-._~":   nil,
-		"/azAZ09-._~/":  {"/azAZ09-._~"},
-		"/%7c":          {"/|", "/%7C"},
-		"/!:%5B":        {"/!:[", "/%21%3A%5B", "/%21%3a%5b", "/!:%5b"},
-		"/%25/%2561":    {"/%/%61", "/%/a", "/%25/a"},
-		"/%25%2561%256": {"/%%61%6", "/%a%6", "/%25a%256"},
-	} {
-		r, err := httpauthz.Options{}.Request(httptest.NewRequest(http.MethodGet, target, nil))
-		testutil.NoError(t, err)
-		if !slices.Equal(slices.Sorted(slices.Values(r.OtherPaths)), slices.Sorted(slices.Values(want))) {
-			t.Errorf("OtherPaths of %s = %q, want %q", target, r.OtherPaths, want)
 		}
 	}
 }

@@ -5,26 +5,66 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
-// addRouterPaths adds the paths by which a router in front of the middleware may
-// have chosen the handler. Such a router never sees normalizedPath. It matches u
+// routerPaths lists the other paths by which a Go router may choose a handler, such as
+// /a/b for /a%2Fb. A waypoint only makes sure that such a path is not denied, because few
+// backends decode a slash before they route. Many Go routers do, so in the middleware the
+// policies must also allow each of these.
+type routerPaths struct {
+	normalized string // the path that the next handler gets
+	others     []string
+}
+
+// maxAmbiguousURLPathBytes is the maximum length in bytes of a path that routers read
+// in several ways, because each of them is evaluated. nginx and Apache accept request
+// lines of up to 8 KiB.
+const maxAmbiguousURLPathBytes = 8 << 10
+
+// addDecoded adds the normalized path as a router behind the middleware decodes it, and as
+// a second server does if the handler passes it on in a URL. It returns false if that gives
+// a NUL, or if the path is too long to check.
+func (p *routerPaths) addDecoded() bool {
+	if !strings.Contains(p.normalized, "%") && !strings.Contains(p.normalized, "//") {
+		return true
+	}
+	if len(p.normalized) > maxAmbiguousURLPathBytes {
+		return false
+	}
+	decoded := pathnorm.Decode(p.normalized)
+	asURL := decoded
+	if i := strings.IndexAny(decoded, "?#"); i >= 0 {
+		asURL = decoded[:i]
+	}
+	for _, text := range []string{decoded, pathnorm.Decode(asURL)} {
+		resolved, _, ok := pathnorm.Normalize(decodedPathEscaper.Replace(text), pathnorm.DecodeAndMergeSlashes)
+		if !ok {
+			return false
+		}
+		p.add(resolved)
+	}
+	return true
+}
+
+// addReceived adds the paths by which a router in front of the middleware may
+// have chosen the handler. Such a router never sees the normalized path. It matches u
 // as it was received (chi), with each segment decoded (http.ServeMux) or fully
 // decoded, and it may clean the path first. The middleware cannot tell whether
 // there is a router, so it always assumes one.
 //
-// addRouterPaths returns false if the path is too long to check.
-func (f *ambiguousPathForms) addRouterPaths(normalizedPath string, r *http.Request, u *url.URL) bool {
+// addReceived returns false if the path is too long to check.
+func (p *routerPaths) addReceived(r *http.Request, u *url.URL) bool {
 	received := receivedPath(u)
 	// "~" is the one unreserved character that ordinary clients escape, because
 	// RFC 1738 required it.
 	if strings.Contains(received, "%7") && !matchedEscapedTilde(r) {
 		received = tildeDecoder.Replace(received)
 	}
-	if received == normalizedPath && !strings.Contains(received, "%") {
+	if received == p.normalized && !strings.Contains(received, "%") {
 		return true
 	}
 	if len(received) > maxAmbiguousURLPathBytes {
@@ -32,19 +72,31 @@ func (f *ambiguousPathForms) addRouterPaths(normalizedPath string, r *http.Reque
 	}
 	for _, escaped := range withCleanedPath(received) {
 		literal := normalizeSpelling(decodedPathEscaper.Replace(escaped))
-		f.addRequired(normalizedPath, strings.ReplaceAll(literal, "%25", "%"))
-		f.addRequired(normalizedPath, normalizeSpelling(escaped))
-		f.addEncoding(normalizedPath, percentDecode(escapedSlashKeeper.Replace(escaped)))
-		for _, decoded := range withCleanedPath(percentDecode(escaped)) {
-			f.addRequired(normalizedPath, normalizeSpelling(decodedPathEscaper.Replace(decoded)))
-			f.addEncodingVariants(normalizedPath, decoded)
+		p.add(strings.ReplaceAll(literal, "%25", "%"))
+		p.add(normalizeSpelling(escaped))
+		for _, decoded := range withCleanedPath(pathnorm.Decode(escaped)) {
+			p.add(normalizeSpelling(decodedPathEscaper.Replace(decoded)))
 		}
 	}
 	return true
 }
 
+func (p *routerPaths) add(other string) {
+	// Brackets are the only characters that normalization leaves unescaped and
+	// that no wildcard of a template matches, so keep the client's spelling.
+	if !strings.ContainsAny(p.normalized, "[]") {
+		other = bracketEscaper.Replace(other)
+	}
+	if other != p.normalized && !slices.Contains(p.others, other) {
+		p.others = append(p.others, other)
+	}
+}
+
 var (
-	escapedSlashKeeper = strings.NewReplacer("%2F", "%252F", "%2f", "%252f")
+	// decodedPathEscaper escapes the characters of a decoded path that would
+	// otherwise be read as URL syntax and that pathnorm does not escape itself.
+	decodedPathEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
+	bracketEscaper     = strings.NewReplacer("[", "%5B", "]", "%5D")
 	tildeDecoder       = strings.NewReplacer("%7E", "~", "%7e", "~")
 	segmentProtector   = strings.NewReplacer("/", "/x", `\`, "%5C")
 )
@@ -64,7 +116,7 @@ func matchedEscapedTilde(r *http.Request) bool {
 // receivedPath returns the path of u as the client spelled it.
 func receivedPath(u *url.URL) string {
 	// EscapedPath ignores a RawPath that lacks an escape, but routers do not.
-	if u.RawPath != "" && percentDecode(u.RawPath) == u.Path {
+	if u.RawPath != "" && pathnorm.Decode(u.RawPath) == u.Path {
 		return u.RawPath
 	}
 	return cmp.Or(u.EscapedPath(), "/")

@@ -12,7 +12,7 @@
 //
 // BASE leaves //admin, /%2fadmin, /%5cadmin and /;/admin unchanged, so a policy
 // on /admin does not match them. This is how Envoy behaves and how Istio
-// documents it. Use [Suspicious] to warn about such paths.
+// documents it. [Readings] lists the paths that a backend may take them for.
 package pathnorm
 
 import "strings"
@@ -61,7 +61,7 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 	}
 	changed := false
 	if o.UnescapeSlashes && strings.IndexByte(path, '%') >= 0 {
-		if p := unescapeSlashes(path); p != path {
+		if p := decodeOnly(path, `/\`); p != path {
 			path = p
 			changed = true
 			unescaped = true
@@ -98,30 +98,6 @@ func StripFragment(target string) string {
 		return target[:i]
 	}
 	return target
-}
-
-// Suspicious reports whether a backend might interpret the normalized target as
-// a different path. That is the case if the path has empty segments, segment
-// parameters, or escaped slashes, backslashes, dots or percent signs.
-// Suspicious is meant for warnings; policies still evaluate the path as it is.
-func Suspicious(target string) bool {
-	path := target
-	if i := strings.IndexByte(path, '?'); i >= 0 {
-		path = path[:i]
-	}
-	if strings.Contains(path, "//") || strings.IndexByte(path, ';') >= 0 {
-		return true
-	}
-	for i := 0; i+2 < len(path); i++ {
-		if path[i] != '%' {
-			continue
-		}
-		v, ok := unhex(path[i+1], path[i+2])
-		if ok && (v == '/' || v == '\\' || v == '%' || v == '.') {
-			return true
-		}
-	}
-	return false
 }
 
 // stripDotSegmentParameters removes ";" parameters from the path segments "."
@@ -171,22 +147,6 @@ func StripParameters(path string) string {
 		path = path[next:]
 	}
 	return string(out)
-}
-
-func unescapeSlashes(path string) string {
-	var b strings.Builder
-	b.Grow(len(path))
-	for i := 0; i < len(path); i++ {
-		if path[i] == '%' && i+2 < len(path) {
-			if v, ok := unhex(path[i+1], path[i+2]); ok && (v == '/' || v == '\\') {
-				b.WriteByte(v)
-				i += 2
-				continue
-			}
-		}
-		b.WriteByte(path[i])
-	}
-	return b.String()
 }
 
 // mergeSlashes replaces consecutive slashes in path with a single slash. A path

@@ -34,3 +34,13 @@ func TestExplainArgsSurviveTheShell(t *testing.T) {
 		t.Errorf("the shell read %s as %q, %v; want %q", args, got, err, want)
 	}
 }
+
+func TestExplainArgsUseDeniedReading(t *testing.T) {
+	args := explainArgs(&tap.Request{
+		Verdict: "denied", Action: "DENY", Protocol: "HTTP/1.1", Method: "GET", Service: "cart.shop.svc.cluster.local",
+		Path: "//ADMIN", DeniedPath: "/admin", Host: "admin.example:80", DeniedHost: "admin.example",
+	})
+	if want := "--host admin.example --path /admin"; !strings.Contains(args, want) {
+		t.Errorf("explainArgs() = %q, want %q", args, want)
+	}
+}

@@ -254,11 +254,11 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 // the same path.
 type equivalentURLPath struct{ path, description string }
 
-// equivalentPathSpellings returns variants of the path p that a server may
-// treat as the same path, such as /admin/, /ADMIN and /admin;x for /admin. Only
+// examplePathSpellings returns variants of the path p to try, such as /admin/ and
+// /admin;x for /admin. The evaluator says whether a backend may read them as p. Only
 // the last segment is varied, because the earlier segments may have to match
 // exactly.
-func equivalentPathSpellings(p string) []equivalentURLPath {
+func examplePathSpellings(p string) []equivalentURLPath {
 	at := strings.LastIndexByte(strings.TrimSuffix(p, "/"), '/') + 1
 	head, last := p[:at], p[at:]
 	flipped := strings.ToUpper(last)
@@ -299,6 +299,10 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	if err != nil {
 		return // reported by checkIstiodAcceptsPolicies
 	}
+	unlisted, err := dnf.CompileConstraints([]dnf.Constraint{t.With(nil, list)}, p.Namespace, l.dummyProxy())
+	if err != nil {
+		return
+	}
 	var examples []string
 	seen := map[string]bool{}
 	for _, v := range list {
@@ -312,13 +316,16 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 			// clients anyway.
 			continue
 		}
-		for _, s := range equivalentPathSpellings(literal) {
+		for _, s := range examplePathSpellings(literal) {
 			r, err := newPathRequest(s.path, l.pathNormalization)
 			if err != nil || matcher.Match(r) != p.isAllow() || seen[s.description] {
 				continue
 			}
-			seen[s.description] = true
-			examples = append(examples, fmt.Sprintf("%s (%s)", s.path, s.description))
+			r.CheckReadings = true
+			if !unlisted.Match(r) {
+				seen[s.description] = true
+				examples = append(examples, fmt.Sprintf("%s (%s)", s.path, s.description))
+			}
 		}
 	}
 	if len(examples) == 0 {
@@ -337,6 +344,10 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	text := "these paths bypass the DENY rule, but a backend may treat them as the denied path: "
 	if p.isAllow() {
 		text = "these paths do not match notPaths and are allowed, but a backend may treat them as the excluded path: "
+	}
+	if len(p.targetRefs) > 0 && !p.targetsIngressGateway() {
+		text = "with Envoy as the waypoint, " + text
+		fix += "; gowaypoint denies these paths"
 	}
 	if severity != "" {
 		l.reportWithSeverity(severity, p, findingid.PathBypass, field, text+strings.Join(examples, ", "), fix)

@@ -89,3 +89,17 @@ func (o Outcome) String() string {
 	}
 	return text + effect + "allowed"
 }
+
+// Reading says how a backend may read a request. path or host is empty if the
+// backend reads it as it was sent.
+func Reading(path, host string) string {
+	const maxRunes = 100
+	var parts []string
+	if path != "" {
+		parts = append(parts, fmt.Sprintf("the path as %.*q", maxRunes, path))
+	}
+	if host != "" {
+		parts = append(parts, fmt.Sprintf("the host as %.*q", maxRunes, host))
+	}
+	return "a backend may read " + strings.Join(parts, " and ")
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/tie"
 	"github.com/gowaypoint/gowaypoint/authz/x/notation"
+	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 )
 
 // Explain returns a one-line explanation of a policy decision. It names the
@@ -34,6 +35,20 @@ func ExplainWithValues(w authz.Why) string { return explainer{showsSecrets: true
 type explainer struct{ showsSecrets bool }
 
 func (e explainer) explain(w authz.Why) string {
+	if r := w.Decision.Reading; r != nil {
+		return e.describeReading(*r) + ": " + e.explainPolicy(w)
+	}
+	return e.explainPolicy(w)
+}
+
+func (e explainer) describeReading(r authz.Reading) string {
+	if e.showsSecrets {
+		return notation.Reading(r.Path, r.Host)
+	}
+	return notation.Reading(redact.MaskPath(r.Path), redact.Host(r.Host))
+}
+
+func (e explainer) explainPolicy(w authz.Why) string {
 	action := w.Decision.Action.String()
 	p := &w.Policy
 	switch {

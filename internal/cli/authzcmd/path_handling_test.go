@@ -22,6 +22,8 @@ func TestCommandsFollowConnectionSettings(t *testing.T) {
 		{"names the effective mode", mesh(merge), check + " -o json", exitDenied, `"pathNormalization": "MERGE_SLASHES"`},
 		{"overrides the mode", mesh(merging + keep), check, exitOK, "ALLOW"},
 		{"advises a mode", mesh(""), check + " -o json", exitOK, "with pathNormalization MERGE_SLASHES it would be denied"},
+		{"names the stricter waypoint", mesh(""), "check . --for shop/cart --port 80 --path /ADMIN -o json", exitOK, "gowaypoint denies this request, but Envoy does not"},
+		{"is silent about an ordinary path", mesh(""), "check . --for shop/cart --port 80 --path /a%2Fadmin -o json", exitOK, "!gowaypoint"},
 		{"advises against the override", mesh(merging + keep), check + " -o json", exitOK, "MERGE_SLASHES, and without the connectionSettings"},
 		{"is overridden by the flag", mesh(merge), check + " --path-normalization BASE", exitOK, "ALLOW"},
 		{"unescapes", mesh(slashes("UNESCAPE_AND_FORWARD")), "check . --for shop/cart --port 80 --path /a%2F../admin", exitDenied, "DENY"},

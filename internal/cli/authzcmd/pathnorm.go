@@ -1,26 +1,48 @@
 package authzcmd
 
 import (
-	"fmt"
-	"net/url"
 	"slices"
-	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/notation"
 )
 
-// addPathBypassWarning adds a warning to out if the request is allowed, but a
-// backend might read its path as one that the policies deny. For example, a
-// backend may treat //admin as /admin.
-//
-// It evaluates the path under each Istio normalization mode that is stricter
-// than the mesh's, and finally as a very tolerant backend would read it.
-func (ch *checker) addPathBypassWarning(out *checkResult) {
-	if out.Decision != "ALLOW" || ch.request.IsTCPConnection {
+// warnAboutDeniedReading adds a warning to out if the request passes as it was sent, but
+// not as a backend may read it. For example, a backend may serve /admin for //admin.
+func (ch *checker) warnAboutDeniedReading(out *checkResult, request authz.Request, asSent authz.Verdict) {
+	ac := ch.authzContext
+	request.CheckReadings = true
+	v := ac.authzChain.Decide(&request)
+	d, effect := &v.Decision, "denies this request"
+	if v.Allowed && v.Custom != nil && asSent.Custom == nil {
+		d = v.Custom
+		effect = "sends this request to a provider"
+	}
+	if !asSent.Allowed || d.Reading == nil {
 		return
 	}
+	match := "which no ALLOW policy matches"
+	if d == v.Custom {
+		match = "which matches " + ac.newPolicyRef(d.Policy, d.Source, "CUSTOM").String()
+	} else if d.Policy != "" {
+		match = "which matches " + ac.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
+	}
+	warning := notation.Reading(d.Reading.Path, d.Reading.Host) + ", " + match
+	// A config_dump can be a waypoint's too.
+	if ac.target == nil || ac.target.Workload == nil {
+		warning = "gowaypoint " + effect + ", but Envoy does not: " + warning
+	}
+	if advice := ch.adviseStricterMode(); advice != "" {
+		warning += "; " + advice
+	}
+	out.Warnings = append(out.Warnings, warning)
+}
+
+// adviseStricterMode names the first normalization mode with which any proxy denies the
+// request. It returns "" if there is none.
+func (ch *checker) adviseStricterMode() string {
 	at := slices.Index(pathNormalizationModes, ch.authzContext.pathNormalization)
 	for _, mode := range pathNormalizationModes[at+1:] {
 		o, err := manifest.ParsePathNormalization(mode)
@@ -28,20 +50,11 @@ func (ch *checker) addPathBypassWarning(out *checkResult) {
 			continue
 		}
 		r, err := ch.request.ToAuthzRequest(o)
-		if err == nil && r.Path != out.Request.Path && ch.warnNormalization(out, r, ch.adviseMode(mode, o)) {
-			return
+		if err == nil && !ch.authzContext.authzChain.Decide(r).Allowed {
+			return ch.adviseMode(mode, o)
 		}
 	}
-	if !pathnorm.Suspicious(out.Request.Path) {
-		return
-	}
-	other := *ch
-	other.request.Path = decodePathLeniently(out.Request.Path)
-	r, err := other.request.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes)
-	if err == nil && r.Path != out.Request.Path {
-		ch.warnNormalization(out, r,
-			"no pathNormalization mode prevents this bypass, so add a DENY rule for the HTTP ports whose notPaths lists the exact paths that clients need")
-	}
+	return ""
 }
 
 // adviseMode says how to make the mesh normalize paths as mode does, whose options are o.
@@ -50,42 +63,4 @@ func (ch *checker) adviseMode(mode string, o pathnorm.Options) string {
 		return "with pathNormalization " + mode + ", and without the connectionSettings that override it, it would be denied"
 	}
 	return "with pathNormalization " + mode + " it would be denied"
-}
-
-// warnNormalization checks one alternative reading of an allowed request's
-// path. r is the request with that alternative path. If the policies deny r,
-// the function adds a path bypass warning to out and returns true. The warning
-// ends with advice.
-func (ch *checker) warnNormalization(out *checkResult, r *authz.Request, advice string) bool {
-	d := ch.authzContext.authzChain.Decide(r)
-	if d.Allowed {
-		return false
-	}
-	matchText := "which no ALLOW policy matches"
-	if d.Policy != "" {
-		matchText = "which matches " + ch.authzContext.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
-	}
-	out.Warnings = append(out.Warnings,
-		fmt.Sprintf("a backend may interpret the path %q as %q, %s; %s", out.Request.Path, r.Path, matchText, advice))
-	return true
-}
-
-// decodePathLeniently returns the request target as the most lenient backend
-// would interpret it: percent-decoded twice and without path parameters.
-func decodePathLeniently(target string) string {
-	path, query, _ := strings.Cut(target, "?")
-	for range 2 {
-		if p, err := url.PathUnescape(path); err == nil {
-			path = p
-		}
-	}
-	segments := strings.Split(path, "/")
-	for i, s := range segments {
-		segments[i], _, _ = strings.Cut(s, ";")
-	}
-	path = strings.Join(segments, "/")
-	if query != "" {
-		path += "?" + query
-	}
-	return path
 }

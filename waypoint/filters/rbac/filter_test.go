@@ -124,13 +124,13 @@ func TestDenyNamesThePolicy(t *testing.T) {
 }
 
 // TestPoliciesIgnorePathParametersLikeRouting verifies that RBAC policies
-// ignore path parameters (";x") when routing ignores them, because /admin;x is
-// then served as /admin.
+// ignore path parameters (";x") when routing ignores them, because /cart;x is
+// then served as /cart.
 func TestPoliciesIgnorePathParametersLikeRouting(t *testing.T) {
 	f := buildHTTPFilter(t, metrics.NewStats(),
-		`{"rules":`+singlePolicyJSON("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, matchAnyJSON)+`}`)
+		`{"rules":`+singlePolicyJSON("ALLOW", "cart", `{"url_path":{"path":{"exact":"/cart"}}}`, matchAnyJSON)+`}`)
 	for path, denied := range map[string][2]bool{
-		"/admin": {true, true}, "/admin;x": {false, true}, "/admin;x?a": {false, true}, "/other;x": {false, false},
+		"/cart": {false, false}, "/cart;x": {true, false}, "/cart;x?a": {true, false}, "/other;x": {true, true},
 	} {
 		for ignored, want := range map[bool]bool{false: denied[0], true: denied[1]} {
 			x := New("GET", path)

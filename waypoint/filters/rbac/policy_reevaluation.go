@@ -50,9 +50,6 @@ func (f *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 	reason := f.denialLogger.explainDecision(f.Enforced, a, a.startTime())
 	reason = withHoldNotice(x, t, reason)
 	f.denialLogger.logDenial(a, t, cmp.Or(reason, t.Reason()), nil)
-	return &filter.Denial{
-			TerminationDetails: d.Details,
-			AuthzDecision:      telemetry.Authz{Verdict: &t.Verdict, Detail: reason},
-		},
-		true
+	decision := telemetry.Authz{Verdict: &t.Verdict, Detail: reason, Reading: (*telemetry.Reading)(d.Reading)}
+	return &filter.Denial{TerminationDetails: d.Details, AuthzDecision: decision}, true
 }

@@ -1,0 +1,236 @@
+package authz
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+)
+
+// A pathTest is the part of a clause that tests the path. It can ignore the spelling of
+// a path, as many backends do: its escapes, its letter case, and a trailing slash, dot or
+// space.
+type pathTest struct {
+	pattern  *Pattern // if nil, template is set
+	template *Template
+	query    string // with its "?"; follows the path for a clause on the header :path
+}
+
+func (t pathTest) matches(path string) bool {
+	if t.pattern == nil {
+		return t.template.Match(path)
+	}
+	return t.pattern.match(path+t.query, possibleMatch)
+}
+
+// isPlain reports whether ignoring the spelling changes nothing for a plain path.
+func (t pathTest) isPlain() bool {
+	if t.pattern == nil {
+		return t.template.anySpelling == t.template
+	}
+	return t.pattern.anySpelling == t.pattern && t.query == ""
+}
+
+// matchesAnySpelling reports whether a comparable path passes the test in any case, with or
+// without its trailing slashes, dots and spaces.
+func (t pathTest) matchesAnySpelling(comparable string) bool {
+	for form := range pathnorm.Trimmed(comparable) {
+		if t.matchesIgnoringCase(form) {
+			return true
+		}
+	}
+	return false
+}
+
+func (t pathTest) matchesIgnoringCase(comparable string) bool {
+	if t.pattern == nil {
+		return t.template.forAnySpelling().matchIgnoringCase(comparable, nil)
+	}
+	p := t.pattern.forAnySpelling()
+	if p.matchOp >= opRegex {
+		return p.match(comparable+t.query, possibleMatch)
+	}
+	return p.matchIgnoringCase(comparable + t.query)
+}
+
+// respell returns a comparable path that passes matchesIgnoringCase as the clause spells it.
+func (t pathTest) respell(form string) string {
+	if t.pattern == nil {
+		return t.template.respell(form)
+	}
+	text, _, _ := strings.Cut(t.pattern.textToMatch, "?")
+	rest := len(form) - len(t.pattern.forAnySpelling().textToMatch)
+	switch op := t.pattern.matchOp; {
+	case op == opExact, op == opPrefix && rest < 0:
+		return text
+	case op == opPrefix:
+		return text + escapePath(form[len(form)-rest:])
+	case op == opSuffix && t.query == "":
+		return escapePath(form[:rest]) + text
+	}
+	return escapePath(lowerASCII(form))
+}
+
+// escapePath escapes the bytes of a comparable path that a segment cannot have.
+func escapePath(path string) string {
+	var b []byte
+	copied := 0
+	for i := range len(path) {
+		if c := path[i]; c != '/' && !isSegmentByte(c) {
+			const hex = "0123456789ABCDEF"
+			b = append(b, path[copied:i]...)
+			b = append(b, '%', hex[c>>4], hex[c&15])
+			copied = i + 1
+		}
+	}
+	if b == nil {
+		return path
+	}
+	return string(append(b, path[copied:]...))
+}
+
+// prepareSpellings prepares the clauses in c that can restrict access by path, if c is
+// evaluated in mode m. Those that grant access rarely need to ignore a spelling, and are
+// prepared then.
+func (s *PolicySet) prepareSpellings(c Clause, m ambiguousInputMode) {
+	switch c := c.(type) {
+	case And:
+		for _, part := range c {
+			s.prepareSpellings(part, m)
+		}
+	case Or:
+		for _, part := range c {
+			s.prepareSpellings(part, m)
+		}
+	case *Not:
+		s.prepareSpellings(c.Clause, m.opposite())
+	case *Path:
+		s.preparePattern(&c.Pattern, m)
+	case *URITemplate:
+		c.Template.anySpelling = nil // it may be from another set
+		if m == possibleMatch {
+			c.Template.anySpelling = c.Template.forAnySpelling()
+			s.hasOtherSpellings = s.hasOtherSpellings || c.Template.anySpelling != &c.Template
+		} else {
+			s.grantsByPath = true
+		}
+	case *Header:
+		if c.Invert {
+			m = m.opposite()
+		}
+		if c.Name == ":path" {
+			s.preparePattern(&c.Pattern, m)
+		}
+		s.restrictsByHost = s.restrictsByHost || (c.isHost && m == possibleMatch)
+	}
+}
+
+func (s *PolicySet) preparePattern(p *Pattern, m ambiguousInputMode) {
+	p.anySpelling = nil // it may be from another set
+	if m == possibleMatch {
+		p.anySpelling = p.forAnySpelling()
+		s.hasOtherSpellings = s.hasOtherSpellings || p.anySpelling != p
+	} else {
+		s.grantsByPath = true
+	}
+}
+
+// forAnySpelling returns the form of p for comparable paths, which may be p itself.
+// Its text is in lowercase, or it is an expression that ignores case.
+func (p *Pattern) forAnySpelling() *Pattern {
+	if p.anySpelling != nil {
+		return p.anySpelling
+	}
+	if p.matchOp >= opRegex {
+		if !strings.ContainsFunc(p.textToMatch, unicode.IsLetter) {
+			return p
+		}
+		if folded := p.caseInsensitive(); folded != nil {
+			return folded
+		}
+		return p
+	}
+	path, query, hasQuery := strings.Cut(p.textToMatch, "?")
+	text := comparableLiteral(path, p.matchOp == opExact || p.matchOp == opSuffix)
+	if hasQuery {
+		text += "?" + lowerASCII(query)
+	}
+	if text == p.textToMatch {
+		return p
+	}
+	return &Pattern{matchOp: p.matchOp, textToMatch: text, ignoreCase: p.ignoreCase}
+}
+
+// forAnySpelling is like [Pattern.forAnySpelling].
+func (t *Template) forAnySpelling() *Template {
+	if t.anySpelling != nil {
+		return t.anySpelling
+	}
+	out := &Template{text: t.text, multiSegment: t.multiSegment, literalSuffix: comparableLiteral(t.literalSuffix, true)}
+	isLiteral := len(t.pathPrefixTokens) == 1 && !t.multiSegment
+	for _, token := range t.pathPrefixTokens {
+		out.pathPrefixTokens = append(out.pathPrefixTokens, comparableLiteral(token, isLiteral))
+	}
+	if out.literalSuffix == t.literalSuffix && slices.Equal(out.pathPrefixTokens, t.pathPrefixTokens) {
+		return t
+	}
+	return out
+}
+
+// comparableLiteral returns a part of a pattern in the form of a comparable path, in
+// lowercase. A part that ends the path loses the slash after its last name, so that a
+// rule for /admin/ covers /admin. A prefix keeps it: /users/* must not cover /users.
+func comparableLiteral(text string, endsPath bool) string {
+	if endsPath && len(text) > 1 {
+		text = strings.TrimSuffix(text, "/")
+	}
+	return lowerASCII(pathnorm.Comparable(text))
+}
+
+// matchIgnoringCase is like [Template.Match] for the result of forAnySpelling and a
+// comparable path, in which a wildcard can match any character. If onWildcard is not
+// nil, it gets the text that each wildcard matches.
+func (t *Template) matchIgnoringCase(path string, onWildcard func(string)) bool {
+	end := len(path) - len(t.literalSuffix)
+	if end < 0 || !equalFoldASCII(path[end:], t.literalSuffix) {
+		return false
+	}
+	path = path[:end]
+	for _, token := range t.pathPrefixTokens {
+		if token != segmentWildcard {
+			if len(path) < len(token) || !equalFoldASCII(path[:len(token)], token) {
+				return false
+			}
+			path = path[len(token):]
+			continue
+		}
+		segment, _, _ := strings.Cut(path, "/")
+		if segment == "" {
+			return false
+		}
+		if onWildcard != nil {
+			onWildcard(segment)
+		}
+		path = path[len(segment):]
+	}
+	if t.multiSegment && onWildcard != nil {
+		onWildcard(path)
+	}
+	return t.multiSegment || path == ""
+}
+
+// respell is like [pathTest.respell].
+func (t *Template) respell(form string) string {
+	var wildcards []string
+	t.forAnySpelling().matchIgnoringCase(form, func(text string) { wildcards = append(wildcards, escapePath(text)) })
+	var b strings.Builder
+	for _, token := range t.pathPrefixTokens {
+		if token == segmentWildcard {
+			token = wildcards[0]
+			wildcards = wildcards[1:]
+		}
+		b.WriteString(token)
+	}
+	return b.String() + strings.Join(wildcards, "") + t.literalSuffix
+}
