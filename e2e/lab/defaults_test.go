@@ -41,23 +41,32 @@ func (a *accountTest) optedOutService() {
 func (a *accountTest) firstWaypointRejectsClient() {
 	address, err := a.VIP(a.ctx, a.namespace, "cart", 80)
 	testutil.NoError(a.t, err)
+	a.await("cart", unenforced)
 	dialer := a.dialer()
 	traffic, stop := context.WithCancel(a.ctx)
 	defer stop()
 	go func() {
 		for tick := time.Tick(50 * time.Millisecond); traffic.Err() == nil; <-tick {
-			if conn, err := dialer.Connect(traffic, address); err == nil {
-				// The command's verdict shows whether these succeed.
-				_, _ = io.WriteString(conn, "GET /hello HTTP/1.0\r\nHost: cart\r\n\r\n")
-				_, _ = conn.Read(make([]byte, 1024))
-				_ = conn.Close()
-			}
+			sendHTTP10(traffic, dialer, address)
 		}
 	}()
 	a.run("w apply --service-account cart --image $IMAGE --yes", 255, "bad_request", "The labels were restored")
 	stop()
 	a.run(`k get service cart -o 'jsonpath=[{.metadata.labels.istio\.io/use-waypoint}]'`, 0, "[]")
 	a.run("printed own cart", 0, "deployment.apps/cart restarted")
+}
+
+// sendHTTP10 sends one request. It ignores errors, which the command's verdict shows.
+func sendHTTP10(ctx context.Context, dialer PodMeshDialer, address string) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	conn, err := dialer.Connect(ctx, address)
+	if err != nil {
+		return
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	_, _ = io.WriteString(conn, "GET /hello HTTP/1.0\r\nHost: cart\r\n\r\n")
+	_, _ = conn.Read(make([]byte, 1024))
 }
 
 func (a *accountTest) namespaceOfContext() {
