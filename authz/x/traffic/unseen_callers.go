@@ -147,7 +147,9 @@ func (f *directCallerFinder) index() {
 		}
 	}
 	for i := range set.Mesh.Workloads {
-		if w := &set.Mesh.Workloads[i]; w.Mode == istio.HasSidecar && !w.Gateway {
+		w := &set.Mesh.Workloads[i]
+		isZtunnel := w.Labels["app"] == "ztunnel" // its container is also named istio-proxy
+		if w.Mode == istio.HasSidecar && !w.Gateway && !isZtunnel {
 			f.sidecar = "Workload/" + w.Namespace + "/" + w.Name
 			return
 		}

@@ -59,6 +59,7 @@ func TestSuggestLocksOutNoUnseenCaller(t *testing.T) {
 	runMissingWaypointCases(t, "suggest", append(cases, []missingWaypointCase{
 		{"another waypoint", mesh, moved, "", exitError, `would deny the waypoint "shop/cart-waypoint"`},
 		{"no other client", mesh, log, "", exitOK, "name: cart-pods-as-seen"},
+		{"ztunnel's pod", mesh + objectYAML("v1", "Pod", "ztunnel", "app: ztunnel", "containers: [{name: istio-proxy}]"), log, "", exitOK, "name: cart-pods-as-seen"},
 		{"mesh route", mesh + httpRouteYAML("r", "kind: Service, group: '', name: cart", toCart), log, "", exitOK, "name: cart-pods-as-seen"},
 		{
 			"gateway that uses the waypoint", namespace + withLabel(service, "istio.io/ingress-use-waypoint: 'true'") + pods + route,
