@@ -57,16 +57,10 @@ type Authz struct {
 	// compute it. For allowed requests it is set only if Record.Wanted includes
 	// [WantReasons].
 	Detail string
-	// Reading is set if the request was denied for the way in which a backend may read
-	// it, and would be allowed as it was sent.
-	Reading *Reading
-}
-
-// A Reading is the way in which a backend may interpret a request, such as /admin for
-// //admin. A field is empty if it is as the client sent it.
-type Reading struct {
-	Path string `json:"path,omitempty"`
-	Host string `json:"host,omitempty"`
+	// ExplainArgs describes a denied request as arguments of "waypoint authz
+	// explain", quoted for a POSIX shell. It is empty if none would reproduce the
+	// denial.
+	ExplainArgs string
 }
 
 // Reason returns a sentence that explains the decision. It returns a.Detail if

@@ -33,10 +33,10 @@ func topCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "top [GATEWAY]",
 		Short: "Show live traffic by route, policy and failure cause",
-		Long: `Show request rates, errors, denials and latency per route, decisions per policy,
-and failures per cause. The waypoint collects per-route statistics only while a
-client is watching, so the first figures appear after one interval. In a
-terminal, problems come first, and q quits.
+		Long: `Show request rates, errors, denials and latency per route, TCP connections and
+bytes per client, decisions per policy, and failures per cause. The waypoint
+collects per-route statistics only while a client is watching, so the first
+figures appear after one interval. In a terminal, problems come first, and q quits.
 
 ` + waypointSelectionHelp,
 		Example: `  waypoint top -n shop

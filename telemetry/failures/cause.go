@@ -214,6 +214,16 @@ func (c Cause) OfAskedService() bool {
 	return c.category() == categoryClient || c.category() == categoryFilter
 }
 
+// IsClientError reports whether the cause lies in one client's own request, so
+// that the Service may well work for the others.
+func (c Cause) IsClientError() bool {
+	switch c {
+	case BadRequest, SlowClient, UpgradeRefused, TokenRefused, AuthorizationLimit, RateLimited:
+		return true
+	}
+	return false
+}
+
 // Title returns a short description of the cause that does not refer to any
 // particular request or service.
 func (c Cause) Title() string {

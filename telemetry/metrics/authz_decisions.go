@@ -37,13 +37,26 @@ type Decisions struct {
 type DecisionLabels struct {
 	Policy, Action  string
 	Allowed, DryRun bool
-	// Rule is the index of the policy's rule. It is not a label: a series is the
-	// sum of its rules, which only [Decisions.EachRule] tells apart.
-	Rule string
+	// Rule is not a label: a series is the sum of its rules, which only
+	// [Decisions.EachRule] tells apart.
+	Rule RuleVersion
+}
+
+// A RuleVersion identifies a rule of a policy by its position and its content, so
+// that a rule never inherits the count of the one that it replaces.
+type RuleVersion struct {
+	Index int
+	Hash  uint64
+}
+
+type ruleCounter struct {
+	Counter
+	refCount int
 }
 
 type decisionSeries struct {
-	countsByRule map[string]*Counter
+	countsByRule map[RuleVersion]*ruleCounter
+	removedRules uint64    // the decisions of rules that are no longer in use
 	refCount     int       // policy sets that use this series
 	unusedSince  time.Time // when refCount last dropped to zero
 }
@@ -78,37 +91,53 @@ func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release f
 		// Sweep at most once per minute, because it scans every series.
 		d.removeUnusedSeries()
 	}
-	used := make([]*decisionSeries, 0, len(labels))
+	type use struct {
+		series *decisionSeries
+		rule   RuleVersion
+	}
+	used := make([]use, 0, len(labels))
 	for _, l := range labels {
 		rule := l.Rule
-		l.Rule = ""
+		l.Rule = RuleVersion{}
 		s := d.seriesByLabels[l]
 		if s == nil && len(d.seriesByLabels) >= MaxDecisions {
 			d.seriesOverflowCount++
 			l.Policy = overflowPolicyLabel
-			rule = ""
+			rule = RuleVersion{}
 			s = d.seriesByLabels[l]
 		}
 		if s == nil {
-			s = &decisionSeries{countsByRule: map[string]*Counter{}}
+			s = &decisionSeries{countsByRule: map[RuleVersion]*ruleCounter{}}
 			d.seriesByLabels[l] = s
 		}
 		s.refCount++
 		if s.countsByRule[rule] == nil {
-			s.countsByRule[rule] = &Counter{}
+			s.countsByRule[rule] = &ruleCounter{}
 		}
-		used = append(used, s)
-		counters = append(counters, s.countsByRule[rule])
+		s.countsByRule[rule].refCount++
+		used = append(used, use{s, rule})
+		counters = append(counters, &s.countsByRule[rule].Counter)
 	}
 	return counters, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		for _, s := range used {
-			s.refCount--
-			if s.refCount == 0 {
-				s.unusedSince = d.now()
-			}
+		for _, u := range used {
+			u.series.release(u.rule, d.now)
 		}
+	}
+}
+
+// release ends one use of the counter of rule.
+func (s *decisionSeries) release(rule RuleVersion, now func() time.Time) {
+	s.refCount--
+	if s.refCount == 0 {
+		s.unusedSince = now()
+	}
+	c := s.countsByRule[rule]
+	c.refCount--
+	if c.refCount == 0 {
+		s.removedRules += c.Value()
+		delete(s.countsByRule, rule)
 	}
 }
 
@@ -135,7 +164,7 @@ func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
 	}
 	all := make([]entry, 0, len(d.seriesByLabels))
 	for l, s := range d.seriesByLabels {
-		var sum uint64
+		sum := s.removedRules
 		for _, c := range s.countsByRule {
 			sum += c.Value()
 		}

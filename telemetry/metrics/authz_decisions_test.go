@@ -75,3 +75,24 @@ func TestDecisionSeriesCountIsLimited(t *testing.T) {
 		}
 	}
 }
+
+// TestEditedRuleStartsAtZero also verifies that the series keeps the old rule's count.
+func TestEditedRuleStartsAtZero(t *testing.T) {
+	d := NewDecisions(time.Now)
+	old, release := d.Use([]DecisionLabels{{Policy: "shop/cart", Rule: RuleVersion{Hash: 1}}})
+	old[0].Inc()
+	d.Use([]DecisionLabels{{Policy: "shop/cart", Rule: RuleVersion{Hash: 2}}})
+	release()
+	d.EachRule(func(l DecisionLabels, n uint64) {
+		if l.Rule.Hash != 2 || n != 0 {
+			t.Errorf("rule %v has %d decisions, want only the new rule with 0", l.Rule, n)
+		}
+	})
+	var total uint64
+	for _, n := range d.All {
+		total += n
+	}
+	if total != 1 {
+		t.Errorf("the policy has %d decisions, want 1", total)
+	}
+}

@@ -21,6 +21,7 @@ import (
 // [Routes.On] and [Routes.Snapshot] may be called on a nil *Routes.
 type Routes struct {
 	countingEnabled atomic.Bool
+	connections     connectionCounters // its lock is acquired after mu
 
 	mu                sync.RWMutex
 	countersByRoute   map[RouteKey]*routeCounters
@@ -35,6 +36,9 @@ type RouteKey struct {
 	Service string `json:"service"`
 	Port    uint16 `json:"port"`
 	Route   string `json:"route"`
+	// TCP tells the sessions, which count when they end, from an HTTP route with
+	// the same name. [Routes.Connections] describes them better.
+	TCP bool `json:"tcp,omitempty"`
 	// Backend is the Service that the route sent the requests to, if that is a
 	// different one.
 	Backend string `json:"backend,omitempty"`
@@ -47,6 +51,9 @@ type RouteCounts struct {
 	Requests uint64 `json:"requests"`
 	Errors   uint64 `json:"errors"`
 	Denied   uint64 `json:"denied"`
+	// ClientErrors are the Errors that say nothing about the Service's health. See
+	// [failures.Cause.IsClientError].
+	ClientErrors uint64 `json:"client_errors,omitempty"`
 	// Retries is the number of upstream attempts after the first of each
 	// request.
 	Retries uint64 `json:"retries,omitempty"`
@@ -65,7 +72,7 @@ type DurationCount struct {
 
 type routeCounters struct {
 	requests, failedRequests, deniedRequests atomic.Uint64
-	retries                                  atomic.Uint64
+	retries, clientErrors                    atomic.Uint64
 	latencyBuckets                           [numDurationBuckets]atomic.Uint64
 }
 
@@ -92,7 +99,9 @@ func (rs *Routes) On() bool { return rs != nil && rs.countingEnabled.Load() }
 // [Routes.On] returns true.
 func (rs *Routes) Observe(r *telemetry.Record) {
 	k := routeKeyFor(r)
-	rs.countCallerRequest(r, k.Service)
+	if !k.TCP {
+		rs.countCallerRequest(r)
+	}
 	rs.mu.RLock()
 	c := rs.countersByRoute[k]
 	rs.mu.RUnlock()
@@ -109,11 +118,18 @@ func (rs *Routes) Observe(r *telemetry.Record) {
 	case r.Failed():
 		c.failedRequests.Add(1)
 	}
+	if isClientError(r) {
+		c.clientErrors.Add(1)
+	}
 	if r.Attempts > 1 {
 		c.retries.Add(uint64(r.Attempts - 1))
 	}
 	d, _ := r.Duration.Get()
 	c.latencyBuckets[durationBucketIndex(uint64(d.Microseconds()))].Add(1)
+}
+
+func isClientError(r *telemetry.Record) bool {
+	return r.Failure != nil && r.Failure.Cause.IsClientError()
 }
 
 func (rs *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
@@ -140,6 +156,7 @@ func routeKeyFor(r *telemetry.Record) RouteKey {
 	}
 	if r.Protocol == "" {
 		k.Route = "tcp"
+		k.TCP = true
 	}
 	return k
 }
@@ -177,7 +194,7 @@ func (rs *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	if rs.countersByRoute == nil {
 		rs.countersByRoute = map[RouteKey]*routeCounters{}
 		rs.countingStartedAt = time.Now()
-		rs.clients = map[CallerKey]*callerCounters{}
+		rs.connections.start()
 		rs.idleTimer = time.AfterFunc(routeCountingIdleTimeout, rs.stopCounting)
 		rs.countingEnabled.Store(true)
 	} else {
@@ -188,10 +205,11 @@ func (rs *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	rs.mu.Unlock()
 	for k, c := range all {
 		r := RouteCounts{
-			RouteKey:  k,
-			Errors:    c.failedRequests.Load(),
-			Denied:    c.deniedRequests.Load(),
-			Durations: []DurationCount{},
+			RouteKey:     k,
+			ClientErrors: c.clientErrors.Load(), // first, so that Errors includes them
+			Errors:       c.failedRequests.Load(),
+			Denied:       c.deniedRequests.Load(),
+			Durations:    []DurationCount{},
 		}
 		r.Retries = c.retries.Load()
 		// Load requests last. Observe increments it first, so a snapshot never
@@ -211,11 +229,12 @@ func (rs *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	return counts, since
 }
 
-// stopCounting disables counting and discards all counts.
+// stopCounting disables counting and discards all counts, but not the callers.
 func (rs *Routes) stopCounting() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.countingEnabled.Store(false)
 	rs.countersByRoute = nil
-	rs.clients = nil
+	rs.forgetCallerCounts()
+	rs.connections.stop()
 }

@@ -70,8 +70,8 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	if time.Since(since) > time.Minute {
 		t.Errorf("Snapshot() start = %v, want within the last minute", since)
 	}
-	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 0 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 " +
-		"tcp } 1 0 0 0 [{0 1}]}]"
+	want := "[{{cart.shop.svc.cluster.local 80 cart.0 false } 5 2 1 0 0 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 " +
+		"tcp true } 1 0 0 0 0 [{0 1}]}]"
 	if fmt.Sprint(got) != want {
 		t.Errorf("Snapshot() = %v\nwant %v", got, want)
 	}
@@ -119,7 +119,7 @@ func TestRouteCountersAreKeyedByRequestedService(t *testing.T) {
 		routes[0].RouteKey != want {
 		t.Errorf("routes = %+v, want only %+v", routes, want)
 	}
-	want := CallerCounts{CallerKey{"web", "payments"}, 2, 1, 1, "shop/deny"}
+	want := CallerCounts{CallerKey: CallerKey{"web", "payments"}, Requests: 2, Errors: 1, Denied: 1, Policy: "shop/deny"}
 	if got := r.Callers(); len(got) != 1 || got[0] != want {
 		t.Errorf("callers = %+v, want only %+v", got, want)
 	}

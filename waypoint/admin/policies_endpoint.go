@@ -5,7 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
@@ -14,7 +14,9 @@ const policiesHelp = "rules of the authorization policies, with their number of 
 
 // A policiesResponse is the response of /policies.
 type policiesResponse struct {
-	Rules []policyRule `json:"rules"`
+	// Policies lists all policies of the current configuration.
+	Policies []policyID   `json:"policies"`
+	Rules    []policyRule `json:"rules"`
 	// Omitted is the number of rules beyond maxListedRules.
 	Omitted int `json:"omitted,omitempty"`
 	// Targets has the Services that each policy applies to.
@@ -28,16 +30,26 @@ type policyTargets struct {
 	More  int      `json:"more,omitempty"`
 }
 
+// A policyID identifies a policy with the labels of its [DecisionCount].
+type policyID struct {
+	Policy      string `json:"policy"` // namespace/name
+	Action      string `json:"action"`
+	Enforcement string `json:"enforcement"`
+}
+
+func (a policyID) compare(b policyID) int {
+	return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),
+		cmp.Compare(a.Enforcement, b.Enforcement))
+}
+
 // A ruleID identifies a rule of an AuthorizationPolicy.
 type ruleID struct {
-	Policy      string `json:"policy"`      // namespace/name
-	Enforcement string `json:"enforcement"` // as in DecisionCount
-	Index       int    `json:"index"`
+	policyID
+	Index int `json:"index"`
 }
 
 func (a ruleID) compare(b ruleID) int {
-	return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Enforcement, b.Enforcement),
-		cmp.Compare(a.Index, b.Index))
+	return cmp.Or(a.policyID.compare(b.policyID), cmp.Compare(a.Index, b.Index))
 }
 
 type policyRule struct {
@@ -48,9 +60,11 @@ type policyRule struct {
 	// TCPOnly is true if the rule applies only to TCP ports, for which istiod
 	// removes the HTTP conditions.
 	TCPOnly bool `json:"tcp_only,omitempty"`
-	// Matches is the number of decisions that the rule at this index has made
-	// since startup. It is nil if they are not counted by rule.
+	// Matches is the number of decisions that the rule has made since it last
+	// changed or moved. It is nil if they are not counted by rule.
 	Matches *uint64 `json:"matches,omitempty"`
+
+	versions []metrics.RuleVersion // the forms that the rule has on different ports
 }
 
 // servePolicies serves /policies.
@@ -60,16 +74,22 @@ func (s *Server) servePolicies(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	counts := map[ruleID]uint64{}
+	type counter struct {
+		policy policyID
+		rule   metrics.RuleVersion
+	}
+	counts := map[counter]uint64{}
 	s.dataSources.MetricsRegistry().Decisions.EachRule(func(l metrics.DecisionLabels, n uint64) {
-		if index, err := strconv.Atoi(l.Rule); err == nil {
-			counts[ruleID{l.Policy, l.Enforcement(), index}] += n
-		}
+		counts[counter{policyID{l.Policy, l.Action, l.Enforcement()}, l.Rule}] += n
 	})
 	response.Rules = slices.Clone(response.Rules)
 	for i := range response.Rules {
-		if n, ok := counts[response.Rules[i].ruleID]; ok {
-			response.Rules[i].Matches = &n
+		rule := &response.Rules[i]
+		for _, version := range rule.versions {
+			if n, ok := counts[counter{rule.policyID, version}]; ok {
+				rule.Matches = cmp.Or(rule.Matches, new(uint64))
+				*rule.Matches += n
+			}
 		}
 	}
 	writeJSONValue(w, response)
@@ -81,20 +101,27 @@ func (d dashboard) servePolicies(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	merged := policiesResponse{Rules: []policyRule{}, Targets: map[string]policyTargets{}}
-	index := map[ruleID]int{}
+	merged := policiesResponse{Policies: []policyID{}, Rules: []policyRule{}, Targets: map[string]policyTargets{}}
+	// During an update, the replicas can have different rules at one index.
+	type content struct {
+		id         ruleID
+		conditions string
+	}
+	index := map[content]int{}
 	for _, replica := range all {
+		merged.Policies = appendUnique(merged.Policies, replica.Policies)
 		merged.Omitted = max(merged.Omitted, replica.Omitted)
 		maps.Copy(merged.Targets, replica.Targets)
 		for _, rule := range replica.Rules {
-			if i, known := index[rule.ruleID]; !known {
-				index[rule.ruleID] = len(merged.Rules)
+			key := content{rule.ruleID, strings.Join(rule.Conditions, "\n")}
+			if i, known := index[key]; !known {
+				index[key] = len(merged.Rules)
 				merged.Rules = append(merged.Rules, rule)
 			} else if sum := merged.Rules[i].Matches; sum != nil && rule.Matches != nil {
 				*sum += *rule.Matches
 			}
 		}
 	}
-	slices.SortFunc(merged.Rules, func(a, b policyRule) int { return a.compare(b.ruleID) })
+	slices.SortStableFunc(merged.Rules, func(a, b policyRule) int { return a.compare(b.ruleID) })
 	writeJSONValue(w, merged)
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/rbac"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -56,6 +57,7 @@ func (c *policyRuleCache) get(client *xdsclient.Client) (policiesResponse, error
 	}
 	found := rbacRules{}
 	hosts := map[string][]string{} // by policy
+	policies := map[policyID]bool{}
 	for _, e := range listeners {
 		if e.Accepted == nil {
 			continue
@@ -67,13 +69,16 @@ func (c *policyRuleCache) get(client *xdsclient.Client) (policiesResponse, error
 		for _, chain := range append(l.GetFilterChains(), l.GetDefaultFilterChain()) {
 			host := istioname.ClusterHost(chain.GetName())
 			for _, policy := range found.addChain(chain) {
-				hosts[policy] = append(hosts[policy], cmp.Or(host, "pod IPs"))
+				policies[policy] = true
+				hosts[policy.Policy] = append(hosts[policy.Policy], cmp.Or(host, "pod IPs"))
 			}
 		}
 	}
 	ids := slices.SortedFunc(maps.Keys(found), ruleID.compare)
 	c.version = version
 	c.response = policiesResponse{Rules: []policyRule{}, Omitted: max(len(ids)-maxListedRules, 0)}
+	c.response.Policies = slices.AppendSeq([]policyID{}, maps.Keys(policies))
+	slices.SortFunc(c.response.Policies, policyID.compare)
 	c.response.Targets = map[string]policyTargets{}
 	for policy, list := range hosts {
 		slices.Sort(list)
@@ -83,7 +88,8 @@ func (c *policyRuleCache) get(client *xdsclient.Client) (policiesResponse, error
 	}
 	for _, id := range ids[:min(len(ids), maxListedRules)] {
 		r := found[id]
-		c.response.Rules = append(c.response.Rules, policyRule{ruleID: id, Conditions: r.describe(), TCPOnly: r.tcp})
+		c.response.Rules = append(c.response.Rules,
+			policyRule{ruleID: id, Conditions: r.describe(), TCPOnly: r.tcp, versions: r.versions})
 	}
 	return c.response, nil
 }
@@ -94,6 +100,8 @@ type rbacRule struct {
 	action rbacv3.RBAC_Action
 	policy *rbacv3.Policy
 	tcp    bool
+	// versions also identifies the rule's other forms.
+	versions []metrics.RuleVersion
 }
 
 type rbacRules map[ruleID]rbacRule
@@ -104,9 +112,9 @@ type rbacConfig interface {
 	GetShadowRules() *rbacv3.RBAC
 }
 
-// addChain adds the rules of chain, and returns the names of their policies.
-func (all rbacRules) addChain(chain *listenerv3.FilterChain) []string {
-	policies := map[string]bool{}
+// addChain adds the rules of chain, and returns their policies.
+func (all rbacRules) addChain(chain *listenerv3.FilterChain) []policyID {
+	policies := map[policyID]bool{}
 	for _, f := range chain.GetFilters() {
 		var network netrbacv3.RBAC
 		var manager hcmv3.HttpConnectionManager
@@ -124,23 +132,32 @@ func (all rbacRules) addChain(chain *listenerv3.FilterChain) []string {
 	return slices.Collect(maps.Keys(policies))
 }
 
-// add adds the rules of config that come from an AuthorizationPolicy, and marks
-// their policies. The HTTP form of a rule replaces its TCP form, which may lack
+// add adds the rules of config that come from an AuthorizationPolicy, and marks all
+// policies. The HTTP form of a rule replaces its TCP form, which may lack
 // conditions.
-func (all rbacRules) add(config rbacConfig, tcp bool, policies map[string]bool) {
+func (all rbacRules) add(config rbacConfig, tcp bool, policies map[policyID]bool) {
 	for _, set := range []*rbacv3.RBAC{config.GetRules(), config.GetShadowRules()} {
 		for name, policy := range set.GetPolicies() {
+			labels := metrics.DecisionLabels{Action: set.GetAction().String(), DryRun: set != config.GetRules()}
+			// istiod uses shadow rules for CUSTOM policies too.
+			if labels.DryRun && strings.HasPrefix(name, "istio-ext-authz") {
+				labels = metrics.DecisionLabels{Action: "CUSTOM"}
+			}
 			source, ok := authz.ParseSource(name)
 			if !ok {
+				policies[policyID{name, labels.Action, labels.Enforcement()}] = true
 				continue
 			}
-			// istiod uses shadow rules for CUSTOM policies too.
-			labels := metrics.DecisionLabels{DryRun: set != config.GetRules() && !strings.HasPrefix(name, "istio-ext-authz")}
-			id := ruleID{source.Namespace + "/" + source.Name, labels.Enforcement(), source.Rule}
-			policies[id.Policy] = true
-			if previous, known := all[id]; !known || (previous.tcp && !tcp) {
-				all[id] = rbacRule{source, set.GetAction(), policy, tcp}
+			id := ruleID{policyID{source.Namespace + "/" + source.Name, labels.Action, labels.Enforcement()}, source.Rule}
+			policies[id.policyID] = true
+			rule, known := all[id]
+			if !known || (rule.tcp && !tcp) {
+				rule = rbacRule{source, set.GetAction(), policy, tcp, rule.versions}
 			}
+			if version := rbac.VersionOfRule(source, policy); !slices.Contains(rule.versions, version) {
+				rule.versions = append(rule.versions, version)
+			}
+			all[id] = rule
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 func (t TopResponse) Plus(other *TopResponse) *TopResponse {
 	t.RouteCounts = routeCounting.sum(t.RouteCounts, other.RouteCounts)
 	t.CallerCounts = callerCounting.sum(t.CallerCounts, other.CallerCounts)
+	t.Connections = connectionCounting.sum(t.Connections, other.Connections)
 	t.Decisions = decisionCounting.sum(t.Decisions, other.Decisions)
 	for i, list := range t.failureLists() {
 		*list = failureCounting.sum(*list, *other.failureLists()[i])
@@ -30,6 +31,7 @@ func (t TopResponse) Minus(earlier *TopResponse) *TopResponse {
 	if t.CountingSince.Equal(earlier.CountingSince) {
 		t.RouteCounts = routeCounting.difference(t.RouteCounts, earlier.RouteCounts)
 		t.CallerCounts = callerCounting.difference(t.CallerCounts, earlier.CallerCounts)
+		t.Connections = connectionCounting.difference(t.Connections, earlier.Connections)
 	}
 	t.Decisions = decisionCounting.difference(t.Decisions, earlier.Decisions)
 	for i, list := range t.failureLists() {
@@ -55,6 +57,7 @@ var routeCounting = counting[metrics.RouteCounts, metrics.RouteKey]{
 	plus: func(e, total metrics.RouteCounts) metrics.RouteCounts {
 		total.Requests += e.Requests
 		total.Errors += e.Errors
+		total.ClientErrors += e.ClientErrors
 		total.Denied += e.Denied
 		total.Retries += e.Retries
 		total.Durations = durationCounting.sum(total.Durations, e.Durations)
@@ -66,6 +69,7 @@ var routeCounting = counting[metrics.RouteCounts, metrics.RouteKey]{
 	minus: func(e, earlier metrics.RouteCounts) metrics.RouteCounts {
 		e.Requests = increase(e.Requests, earlier.Requests)
 		e.Errors = increase(e.Errors, earlier.Errors)
+		e.ClientErrors = increase(e.ClientErrors, earlier.ClientErrors)
 		e.Denied = increase(e.Denied, earlier.Denied)
 		e.Retries = increase(e.Retries, earlier.Retries)
 		e.Durations = durationCounting.difference(e.Durations, earlier.Durations)
@@ -90,13 +94,29 @@ var callerCounting = counting[metrics.CallerCounts, metrics.CallerKey]{
 	plus: func(e, earlier metrics.CallerCounts) metrics.CallerCounts {
 		e.Requests += earlier.Requests
 		e.Errors += earlier.Errors
+		e.ClientErrors += earlier.ClientErrors
 		e.Denied += earlier.Denied
 		return e
 	},
 	minus: func(e, earlier metrics.CallerCounts) metrics.CallerCounts {
 		e.Requests = increase(e.Requests, earlier.Requests)
 		e.Errors = increase(e.Errors, earlier.Errors)
+		e.ClientErrors = increase(e.ClientErrors, earlier.ClientErrors)
 		e.Denied = increase(e.Denied, earlier.Denied)
+		return e
+	},
+}
+
+var connectionCounting = counting[metrics.ConnectionCounts, metrics.ConnectionKey]{
+	key:  func(e metrics.ConnectionCounts) metrics.ConnectionKey { return e.ConnectionKey },
+	plus: metrics.ConnectionCounts.Plus,
+	// Open is no counter, so it stays.
+	minus: func(e, earlier metrics.ConnectionCounts) metrics.ConnectionCounts {
+		e.New = increase(e.New, earlier.New)
+		e.Denied = increase(e.Denied, earlier.Denied)
+		e.Errors = increase(e.Errors, earlier.Errors)
+		e.Received = increase(e.Received, earlier.Received)
+		e.Sent = increase(e.Sent, earlier.Sent)
 		return e
 	},
 }

@@ -75,9 +75,11 @@ func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (st
 	return g.stop
 }
 
+// Bytes implements [metrics.TCPSession].
+func (s *Session) Bytes() (received, sent uint64) { return s.bytesReceived.Load(), s.bytesSent.Load() }
+
 func (s *Session) fillTelemetryRecord(r *telemetry.Record) {
-	r.BytesReceived = s.bytesReceived.Load()
-	r.BytesSent = s.bytesSent.Load()
+	r.BytesReceived, r.BytesSent = s.Bytes()
 	r.WireBytesReceived = r.BytesReceived
 	r.WireBytesSent = r.BytesSent
 	if r.Link != nil {
@@ -120,6 +122,7 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 	if r.Denied() {
 		s.env.FailureLog.Finish(r)
 	}
+	s.env.RouteMetrics.CloseSession(s, r)
 	if chain.TCP == nil {
 		return
 	}

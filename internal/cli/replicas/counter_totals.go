@@ -2,9 +2,11 @@ package replicas
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
@@ -30,6 +32,12 @@ func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopR
 	if !t.hasBaselineSample {
 		increase.RouteCounts = nil
 		increase.CallerCounts = nil
+		increase.Connections = nil
+	}
+	// Connections that are open do not accumulate. See openConnections.
+	increase.Connections = slices.Clone(increase.Connections)
+	for i := range increase.Connections {
+		increase.Connections[i].Open = 0
 	}
 	t.sum = t.sum.Plus(increase)
 	maps.Copy(t.sum.FailureCauseDescriptions, now.FailureCauseDescriptions)
@@ -40,4 +48,13 @@ func (t *totalsAcrossReplicas) snapshot() *admin.TopResponse {
 	out := t.sum.Plus(&admin.TopResponse{})
 	out.FailureCauseDescriptions = maps.Clone(out.FailureCauseDescriptions)
 	return out
+}
+
+// openConnections returns a response that has only the open connections of sample.
+func openConnections(sample *admin.TopResponse) *admin.TopResponse {
+	open := &admin.TopResponse{}
+	for _, c := range sample.Connections {
+		open.Connections = append(open.Connections, metrics.ConnectionCounts{ConnectionKey: c.ConnectionKey, Open: c.Open})
+	}
+	return open
 }

@@ -31,7 +31,11 @@ func (tr *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 	t.Problems = []problems.Problem{}
 	t.ControlPlane.Connected = t.QueriedReplicas.IncludedPodCount > 0
 	for _, r := range tr.sortedReplicas() {
-		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
+		if err, tried := results[r]; !tried || err != nil || r.lastTopSnapshot == nil {
+			continue
+		}
+		t = t.Plus(openConnections(r.lastTopSnapshot))
+		if !r.terminating {
 			mergeHealth(t, r.podName, r.lastTopSnapshot)
 			t.Denials = append(t.Denials, r.lastTopSnapshot.Denials...)
 		}

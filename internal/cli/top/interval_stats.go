@@ -25,6 +25,9 @@ type IntervalStats struct {
 	Routes          []RouteStats   `json:"routes"`
 	Policies        []PolicyStats  `json:"policies"`
 	Failures        []FailureStats `json:"failures"`
+	// Connections counts the TCP connections and bytes of the interval, and those
+	// that are open at its end.
+	Connections []metrics.ConnectionCounts `json:"connections,omitempty"`
 	// Retried counts the requests that succeeded after a failed attempt,
 	// FailedOpen those that continued after a filter had failed, and
 	// ApplicationResponses the 401, 403, 404 and 429 responses of applications.
@@ -120,6 +123,7 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 		s.Routes = append(s.Routes, r)
 	}
 	slices.SortStableFunc(s.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
+	s.Connections = connectionStats(window.Connections)
 	s.computePolicyStats(total.Decisions, window.Decisions)
 	s.Failures = s.failureStats(total.FailureCounts, window.FailureCounts)
 	s.Retried = s.failureStats(total.Retried, window.Retried)

@@ -140,3 +140,29 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 		t.Errorf("Table(20) =\n%s\nwant:\n%v", got, want)
 	}
 }
+
+func TestConnectionTable(t *testing.T) {
+	sample := func(seconds int64, scale uint64) *admin.TopResponse {
+		counts := func(client string, open uint64) metrics.ConnectionCounts {
+			key := metrics.CallerKey{Caller: "spiffe://cluster.local/ns/shop/sa/" + client, Service: "db.shop.svc.cluster.local"}
+			return metrics.ConnectionCounts{
+				ConnectionKey: metrics.ConnectionKey{CallerKey: key, Port: 5432},
+				Open:          open, New: 2 * open * scale, Received: 100 * open * scale, Sent: 3000 * open * scale,
+			}
+		}
+		return &admin.TopResponse{
+			TakenAt:     time.Unix(seconds, 0),
+			Connections: []metrics.ConnectionCounts{counts("cron", 1), counts("gone", 0), counts("web", 3)},
+			RouteCounts: []metrics.RouteCounts{{RouteKey: metrics.RouteKey{Route: "tcp", TCP: true}, Requests: scale}},
+		}
+	}
+	s := NewIntervalStats(sample(0, 1), sample(2, 2))
+	got := strings.Join(strings.Fields(s.Table(10)), " ")
+	const want = "requests 0/s errors - denied 0/s TCP open 4 OPEN NEW/S IN/S OUT/S DENIED/S FAILED/S TCP " +
+		"4 4.0 200 B 6.0 kB 0 0 db.shop:5432 from all clients " +
+		"3 3.0 150 B 4.5 kB 0 0 db.shop:5432 from shop/web " +
+		"1 1.0 50 B 1.5 kB 0 0 db.shop:5432 from shop/cron DECISIONS/S"
+	if !strings.Contains(got, want) {
+		t.Errorf("got\n%s\nwant it to contain\n%s", got, want)
+	}
+}

@@ -17,6 +17,7 @@ import (
 // [IntervalStats.Table], it shows failures and denials before the routes, and
 // uses short names. Each table has at most maxRows rows.
 func (s *IntervalStats) Screen(columns, height, maxRows int) []string {
+	s = s.withoutTCPRoutes()
 	var summary strings.Builder
 	s.writeSummary(&summary)
 	var lines []string
@@ -25,10 +26,7 @@ func (s *IntervalStats) Screen(columns, height, maxRows int) []string {
 	}
 
 	// Few routes may fit, so those with errors come first.
-	sorted := *s
-	sorted.Routes = slices.Clone(s.Routes)
-	slices.SortStableFunc(sorted.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Errors, a.Errors) })
-	s = &sorted
+	slices.SortStableFunc(s.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Errors, a.Errors) })
 
 	routes := s.routeTable()
 	for i := range s.Routes {
@@ -40,7 +38,9 @@ func (s *IntervalStats) Screen(columns, height, maxRows int) []string {
 		routes.rows[i][len(routes.header)-1] = formatRoute(&r)
 	}
 	var panes []*pane
-	tables := []table{s.problemTable(), s.narrowFailureTable(), s.narrowDenialTable(), routes, s.policyTable()}
+	tables := []table{
+		s.problemTable(), s.narrowFailureTable(), s.narrowDenialTable(), routes, s.connectionTable(), s.policyTable(),
+	}
 	for _, t := range tables {
 		if len(t.rows) > 0 {
 			panes = append(panes, newPane(t, columns, maxRows))

@@ -15,15 +15,25 @@ import (
 )
 
 // Table formats s as text: the waypoint's own problems, followed by tables of
-// routes, policies, denials and failure causes. Each table has at most maxRows
-// rows.
+// routes, TCP connections, policies, denials and failure causes. Each table has at
+// most maxRows rows.
 func (s *IntervalStats) Table(maxRows int) string {
+	s = s.withoutTCPRoutes()
 	var b strings.Builder
 	s.writeSummary(&b)
-	for _, t := range []table{s.problemTable(), s.routeTable(), s.policyTable(), s.denialTable(), s.failureTable()} {
+	for _, t := range []table{
+		s.problemTable(), s.routeTable(), s.connectionTable(), s.policyTable(), s.denialTable(), s.failureTable(),
+	} {
 		t.write(&b, maxRows)
 	}
 	return b.String()
+}
+
+// withoutTCPRoutes returns a copy of s whose routes have only requests. The table of
+// connections shows the sessions.
+func (s IntervalStats) withoutTCPRoutes() *IntervalStats {
+	s.Routes = slices.DeleteFunc(slices.Clone(s.Routes), func(r RouteStats) bool { return r.TCP })
+	return &s
 }
 
 func (s *IntervalStats) writeSummary(b *strings.Builder) {
@@ -39,6 +49,13 @@ func (s *IntervalStats) writeSummary(b *strings.Builder) {
 	}
 	fmt.Fprintf(b, "%s  %s  requests %s/s  errors %s  denied %s/s", admin.PodName(s.NodeID),
 		s.EndTime.Format(time.TimeOnly), formatRate(s.perSecond(requests)), errorRate, formatRate(s.perSecond(denied)))
+	if len(s.Connections) > 0 {
+		var open uint64
+		for _, c := range s.Connections {
+			open += c.Open
+		}
+		fmt.Fprintf(b, "  TCP open %d", open)
+	}
 	if s.Replicas != nil {
 		fmt.Fprintf(b, "  %s", s.Replicas)
 	}
@@ -121,7 +138,7 @@ func (s *IntervalStats) routeTable() table {
 		t.add(append(cells, formatRate(r.DeniedPerSecond), formatMillis(r.P50LatencyMillis),
 			formatMillis(r.P99LatencyMillis), formatRoute(r))...)
 	}
-	if len(s.Routes) == 0 {
+	if len(s.Routes)+len(s.Connections) == 0 {
 		t.add("-", "-", "-", "-", "-", "no requests")
 	}
 	return t

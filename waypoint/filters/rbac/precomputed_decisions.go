@@ -1,9 +1,13 @@
 package rbac
 
 import (
+	"hash/maphash"
 	"runtime"
 	"strconv"
+	"sync"
 
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
@@ -17,6 +21,8 @@ import (
 type policyDecisionTable struct {
 	policySet *authz.PolicySet
 	decisions map[policyDecisionKey]*DecisionTelemetry
+	// testedClaims returns the result of [findTestedClaims].
+	testedClaims func() [][]string
 }
 
 // A policyDecisionKey is a map key for one possible RBAC decision. It consists
@@ -45,12 +51,15 @@ type DecisionTelemetry struct {
 // each decision that set can make, so that reporting a decision needs no
 // further setup. It returns nil if set is nil. It creates one time series in
 // counts for each decision. The time series are released when the table is
-// garbage collected.
-func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.Decisions) *policyDecisionTable {
+// garbage collected. config is what set was compiled from.
+func newPolicyDecisionTable(
+	set *authz.PolicySet, config *rbacv3.RBAC, dryRun bool, counts *metrics.Decisions,
+) *policyDecisionTable {
 	if set == nil {
 		return nil
 	}
 	vs := &policyDecisionTable{policySet: set, decisions: map[policyDecisionKey]*DecisionTelemetry{}}
+	vs.testedClaims = sync.OnceValue(func() [][]string { return findTestedClaims(set) })
 	// All rules of a policy share one name string, because large sets have
 	// thousands of rules.
 	names := map[authz.Source]string{}
@@ -73,7 +82,7 @@ func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.D
 			Action:  t.Action,
 			Allowed: t.Allowed,
 			DryRun:  dryRun,
-			Rule:    t.Rule,
+			Rule:    VersionOfRule(d.Source, config.GetPolicies()[d.Policy]),
 		})
 	}
 	counters, release := counts.Use(labels)
@@ -82,6 +91,15 @@ func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.D
 	}
 	runtime.AddCleanup(vs, func(release func()) { release() }, release)
 	return vs
+}
+
+var ruleHashSeed = maphash.MakeSeed()
+
+// VersionOfRule identifies the rule from source, for which istiod has generated
+// policy. The result is valid only in this process.
+func VersionOfRule(source authz.Source, policy *rbacv3.Policy) metrics.RuleVersion {
+	encoded, _ := proto.MarshalOptions{Deterministic: true}.Marshal(policy) // it was decoded
+	return metrics.RuleVersion{Index: source.Rule, Hash: maphash.Bytes(ruleHashSeed, encoded)}
 }
 
 func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry.Verdict {

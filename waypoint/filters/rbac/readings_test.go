@@ -23,8 +23,8 @@ func TestDenialNamesReading(t *testing.T) {
 	}
 	for name, d := range map[string]telemetry.Authz{"a new request": x.Record.Authz, "an open one": reevaluated.AuthzDecision} {
 		const want = `a backend may read the path as "/admin/users": DENY policy`
-		if d.Reading == nil || d.Reading.Path != "/admin/users" || !strings.HasPrefix(d.Detail, want) {
-			t.Errorf("%s: reading = %+v and reason = %q, want %q", name, d.Reading, d.Detail, want)
+		if !strings.Contains(d.ExplainArgs, "--path /admin/users ") || !strings.HasPrefix(d.Detail, want) {
+			t.Errorf("%s: explain = %q and reason = %q, want %q", name, d.ExplainArgs, d.Detail, want)
 		}
 	}
 }
