@@ -183,12 +183,39 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 // body, or with status 500 if the body is empty.
 func stubAdminResponses(t *testing.T, d demoURLs, responses map[string]string) (address string) {
 	t.Helper()
+	return stubAdmin(t, d, func(path string) (string, bool) {
+		body, ok := responses[path]
+		return body, ok
+	})
+}
+
+// stubGrowingResponses is like stubAdminResponses for counters that grow. It calls
+// responses with the number of times that /top has been requested.
+func stubGrowingResponses(t *testing.T, d demoURLs, responses func(polls int) map[string]string) (address string) {
+	t.Helper()
+	var mu sync.Mutex
+	polls, current := 0, responses(0)
+	return stubAdmin(t, d, func(path string) (string, bool) {
+		mu.Lock()
+		defer mu.Unlock()
+		if path == "/top" {
+			polls++
+			current = responses(polls)
+		}
+		body, ok := current[path]
+		return body, ok
+	})
+}
+
+// stubAdmin is like stubAdminResponses, but asks respond for each path.
+func stubAdmin(t *testing.T, d demoURLs, respond func(path string) (body string, ok bool)) (address string) {
+	t.Helper()
 	to, err := url.Parse(d.adminURL)
 	testutil.NoError(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(to)
 	proxy.FlushInterval = -1
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		resp, ok := responses[r.URL.Path]
+		resp, ok := respond(r.URL.Path)
 		switch {
 		case !ok:
 			proxy.ServeHTTP(w, r)

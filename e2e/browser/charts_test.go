@@ -145,7 +145,7 @@ func TestUIShowsChartsAndServiceMap(t *testing.T) {
 // largeMeshResponses returns stub responses of the admin API, keyed by URL
 // path. They describe a waypoint with 1,100 Services, 40 callers and a full
 // traffic history.
-func largeMeshResponses(t *testing.T) map[string]string {
+func largeMeshResponses(t *testing.T, polls int) map[string]string {
 	type object = map[string]any
 	now := time.Now()
 	var services, routes, callers []object
@@ -157,12 +157,12 @@ func largeMeshResponses(t *testing.T) map[string]string {
 		}
 		services = append(services, object{"host": host, "endpoints": 2, "healthy": 2})
 		routes = append(routes, object{
-			"service": host, "port": 80, "route": "default", "requests": 100 + i, "errors": errors, "denied": 0,
+			"service": host, "port": 80, "route": "default", "requests": (100 + i) * polls, "errors": errors * polls, "denied": 0,
 		})
 		for j := range 3 {
 			caller := fmt.Sprintf("spiffe://cluster.local/ns/web/sa/client-%02d", (i+13*j)%40)
 			callers = append(callers, object{
-				"caller": caller, "service": host, "requests": 50, "errors": errors, "denied": 0,
+				"caller": caller, "service": host, "requests": 50 * polls, "errors": errors * polls, "denied": 0,
 			})
 		}
 		if i < 50 || i == 1050 {
@@ -179,7 +179,7 @@ func largeMeshResponses(t *testing.T) map[string]string {
 	for path, value := range map[string]any{
 		"/services": services, "/history": object{"end": now, "step_seconds": 5, "services": history},
 		"/top": object{
-			"at": now, "since": now.Add(-time.Minute), "state": "LIVE", "routes": routes, "callers": callers,
+			"at": now, "since": time.Unix(0, 0), "state": "LIVE", "routes": routes, "callers": callers,
 		},
 	} {
 		text, err := json.Marshal(value)
@@ -190,7 +190,7 @@ func largeMeshResponses(t *testing.T) map[string]string {
 }
 
 func TestChartsAndServiceMapHandleManyServices(t *testing.T) {
-	address := stubAdminResponses(t, startDemo(t), largeMeshResponses(t))
+	address := stubGrowingResponses(t, startDemo(t), func(polls int) map[string]string { return largeMeshResponses(t, polls) })
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(address))
 	waitForText(ctx, t, "#map-note", "of 3300 connections")
@@ -224,7 +224,7 @@ func TestChartsAndServiceMapHandleManyServices(t *testing.T) {
 // TestRequestRatesAreCorrectAfterRestart verifies that the admin UI computes
 // correct request rates after the proxy restarts. It must not take the
 // difference between the counters of the new process and those of the previous
-// one.
+// one, nor show a rate after a pause.
 func TestRequestRatesAreCorrectAfterRestart(t *testing.T) {
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(startDemo(t).adminURL))
@@ -234,13 +234,13 @@ func TestRequestRatesAreCorrectAfterRestart(t *testing.T) {
 			routes: [{service: "a", port: 80, route: "r", requests: n, errors: 0, denied: 0}],
 		});
 		const samples = [];
-		window.rates = [top(0, 100, 5000), top(0, 102, 5020), top(103, 105, 8), top(103, 107, 28)].map(sample => {
+		window.rates = [top(0, 100, 5000), top(0, 102, 5020), top(103, 105, 8), top(103, 107, 28), top(103, 125, 900)].map(sample => {
 			const interval = model.addSample(samples, sample);
-			return model.trafficByService(interval).get("a").requests / interval.seconds;
+			return interval.hasRates ? model.trafficByService(interval).get("a").requests / interval.seconds : "none";
 		}).join(" ");
 	}), true`)
 	waitForScript(ctx, t, "window.rates")
-	if got, want := evaluateScript[string](ctx, t, "window.rates"), "50 10 4 10"; got != want {
+	if got, want := evaluateScript[string](ctx, t, "window.rates"), "none 10 none 10 none"; got != want {
 		t.Errorf("rates = %s, want %s", got, want)
 	}
 }

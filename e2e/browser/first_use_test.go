@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 
@@ -132,13 +133,14 @@ func TestUIIsNeverFalselyGreen(t *testing.T) {
 }
 
 func TestUIShowsFailuresThatRetriesHide(t *testing.T) {
-	const host, now = `"service": "cart.shop.svc.cluster.local"`, `"2026-01-01T00:00:10Z"`
-	address := stubAdminResponses(t, startDemo(t), map[string]string{
-		"/services": `[{"host": "cart.shop.svc.cluster.local", "endpoints": 1, "healthy": 1}]`,
-		"/top": `{"at": ` + now + `, "since": "2026-01-01T00:00:00Z", "state": "LIVE",
-			"routes": [{` + host + `, "requests": 10, "errors": 0, "denied": 0, "retries": 20}],
-			"retried": [{` + host + `, "cause": "endpoint_error", "reason": "status 503",
-				"count": 10, "last": ` + now + `}]}`,
+	address := stubGrowingResponses(t, startDemo(t), func(polls int) map[string]string {
+		return map[string]string{
+			"/services": `[{"host": "cart.shop.svc.cluster.local", "endpoints": 1, "healthy": 1}]`,
+			"/top": fmt.Sprintf(`{"at": %[1]q, "since": "2026-01-01T00:00:00Z", "state": "LIVE",
+				"routes": [{"service": %[2]q, "requests": %[3]d, "errors": 0, "denied": 0, "retries": %[4]d}],
+				"retried": [{"service": %[2]q, "cause": "endpoint_error", "reason": "status 503", "count": %[3]d, "last": %[1]q}]}`,
+				time.Now().Format(time.RFC3339), "cart.shop.svc.cluster.local", 10*polls, 20*polls),
+		}
 	})
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(address))

@@ -26,7 +26,8 @@ var indexHTML string
 // uiAssetNames lists the files that index.html loads.
 var uiAssetNames = []string{
 	"page.css", "page.js", "dom.js", "format.js", "model.js", "view.js", "charts.js", "map.js", "policies.js",
-	"problems.js", "request-groups.js", "request-row.js", "requests.js", "services.js", "status.js",
+	"problems.js", "request-groups.js", "request-row.js", "requests.js", "service-details.js", "services.js",
+	"status.js", "connections.js", "find-problems.js", "live-requests.js",
 }
 
 // contentSecurityPolicy lets the admin UI load only its own assets, so that a

@@ -53,7 +53,10 @@ export function button(text, onClick, className = '') {
  * Splits a name or URL so that lines break after punctuation and not inside words.
  * @param {string} text @returns {(string|Node)[]}
  */
-export const breakable = text => text.split(/(?<=[./?&])(?=.)/).flatMap((part, i) => i ? [element('wbr', ''), part] : [part]);
+export function breakable(text) {
+  const parts = text.split(/(?<=[./?&])(?=.)/);
+  return parts.flatMap((part, i) => i ? [element('wbr', ''), part] : [part]);
+}
 
 /** Sets the text, and optionally the class, of an element. @param {Element} e @param {string} text @param {string} [className] */
 export function setText(e, text, className) {
@@ -69,19 +72,52 @@ export function setText(e, text, className) {
  * @param {(child: E, item: T) => void} [update] called for new and reused children
  */
 export function syncChildren(parent, items, keyOf, create, update) {
+  const restoreFocus = rememberFocus(parent);
   const wanted = new Set(items.map(keyOf));
-  /** @type {Map<string, E>} */ const existing = new Map();
+  /** @type {Map<string, E>} */
+  const existing = new Map();
   for (const child of /** @type {E[]} */ ([...parent.children])) {
     const key = child.dataset.key;
-    if (key !== undefined && wanted.has(key)) existing.set(key, child); else child.remove();
+    if (key !== undefined && wanted.has(key)) existing.set(key, child);
+    else child.remove();
   }
   let next = parent.firstElementChild;
   for (const item of items) {
     const child = existing.get(keyOf(item)) || create(item);
     child.dataset.key = keyOf(item);
-    if (child === next) next = next.nextElementSibling; else parent.insertBefore(child, next);
+    if (child === next) next = next.nextElementSibling;
+    else parent.insertBefore(child, next);
     update?.(child, item);
   }
+  restoreFocus();
+}
+
+const focusable = 'button, summary, a[href], [tabindex]';
+
+/**
+ * Returns a function that gives the keyboard focus back to a child of parent that
+ * has lost it by moving. If the child is gone, the control in its place gets it.
+ * @param {Element} parent
+ */
+function rememberFocus(parent) {
+  const focused = /** @type {HTMLElement|null} */ (document.activeElement);
+  if (!focused || !parent.contains(focused)) return () => {};
+  const controls = () => /** @type {HTMLElement[]} */ ([...parent.querySelectorAll(focusable)]);
+  const position = controls().indexOf(focused);
+  return () => {
+    if (document.activeElement === focused) return;
+    const remaining = controls();
+    const successor = remaining[Math.min(position, remaining.length - 1)];
+    const target = focused.isConnected ? focused : successor;
+    target?.focus({preventScroll: true});
+  };
+}
+
+/** Reports whether the reader is pointing at, focusing or selecting a part of e, which must then stay in place. @param {HTMLElement} e */
+export function isInUse(e) {
+  const selection = getSelection();
+  const hasSelection = !selection?.isCollapsed && e.contains(selection?.anchorNode || null);
+  return e.childElementCount > 0 && (hasSelection || e.matches(':hover, :focus-within'));
 }
 
 /** Shows each distinct text as an item of a list. @param {Element} list @param {string[]} texts */

@@ -1,73 +1,157 @@
 // @ts-check
-// The table of policy decisions, with each policy's rules below it.
+// The table of the loaded policies, with each policy's rules below it. The counters
+// only add to it, because they outlive a policy.
 import {breakable, byId, element, setText, syncChildren} from './dom.js';
 import {formatRate, plural, shortHost} from './format.js';
-import {policyKey, policyRates} from './model.js';
+import {policyRates} from './model.js';
 import * as view from './view.js';
 
 /**
  * The response of /policies.
- * @typedef {{policy: string, enforcement: string, index: number, conditions: string[], tcp_only?: boolean, matches?: number}} Rule
+ * @typedef {import('./model.js').PolicyID} PolicyID
+ * @typedef {PolicyID & {index: number, conditions: string[], tcp_only?: boolean, matches?: number}} Rule
  * @typedef {{hosts: string[], more?: number}} Targets
- * @typedef {{rules?: Rule[], omitted?: number, targets?: Record<string, Targets>}} Rules
+ * @typedef {{policies?: PolicyID[], rules?: Rule[], omitted?: number, targets?: Record<string, Targets>}} Loaded
+ */
+
+/**
+ * One result of a policy. Only a CUSTOM policy has two.
+ * @typedef {import('./model.js').Policy & Targets & {rate: number, rules: Rule[]}} Outcome
+ * @typedef {{key: string, create: () => HTMLElement, rate: string, total: string}} Row
  */
 
 /** More policies than this are found by searching or sorting. */
-const maxPolicies = 20, maxTargets = 3;
+const maxPolicies = 20;
+const maxTargets = 3;
 
-/** @param {import('./model.js').Policy} p @param {string} targets */
-const createPolicyRow = (p, targets) => element('tr', 'policy', element('td', 'text', p.policy === 'none' ? '(no policy matched)' : p.policy),
-  element('td', 'text', targets), element('td', 'wide', p.action),
-  element('td', '', element('span', `badge ${p.result === 'denied' ? 'warn' : 'good'}`, p.result), p.enforcement === 'dry_run' ? ' (dry run)' : ''),
-  element('td', 'n wide'), element('td', 'n'));
+/** @param {PolicyID} p */
+const keyOf = p => JSON.stringify([p.policy, p.action, p.enforcement]);
+
+/** @param {PolicyID} p */
+const actionKeyOf = p => `${p.action} ${p.enforcement}`;
+
+/**
+ * Returns the outcomes of the loaded policies, and of the requests that match none
+ * of them.
+ * @param {import('./model.js').Interval} interval @param {Loaded} loaded @returns {Outcome[]}
+ */
+function findOutcomes(interval, {policies = [], rules = [], targets = {}}) {
+  const counters = policyRates(interval);
+  const countersByPolicy = Map.groupBy(counters, keyOf);
+  const counted = policies.flatMap(p => {
+    const result = {DENY: 'denied', CUSTOM: ''}[p.action] ?? 'allowed';
+    return countersByPolicy.get(keyOf(p)) || [{...p, result, decisions: 0, rate: 0}];
+  });
+  const loadedActions = new Set(policies.map(actionKeyOf));
+  // The proxy counts the policies beyond its limit as "other".
+  const unnamed = counters.filter(p => ['none', 'other'].includes(p.policy) && loadedActions.has(actionKeyOf(p)));
+  const rulesByPolicy = Map.groupBy(rules, keyOf);
+  return [...counted, ...unnamed].map(p => ({
+    ...p,
+    ...targets[p.policy] || {hosts: []},
+    rules: rulesByPolicy.get(keyOf(p)) || [],
+  }));
+}
+
+/** @param {Targets} targets */
+function describeTargets({hosts, more = 0}) {
+  const names = hosts.slice(0, maxTargets).map(shortHost).join(', ');
+  const hidden = hosts.length + more - maxTargets;
+  return hidden > 0 ? `${names} and ${hidden} more` : names;
+}
+
+/** @param {Outcome} p */
+function createPolicyRow(p) {
+  const decision = element('td', 'decision');
+  if (p.result) decision.append(element('span', `badge ${p.result === 'denied' ? 'warn' : 'good'}`, p.result));
+  if (p.enforcement === 'dry_run') decision.append(' (dry run)');
+  return element('tr', 'policy',
+    element('td', 'text', p.policy === 'none' ? '(no policy matched)' : p.policy),
+    element('td', 'text', describeTargets(p)),
+    element('td', 'action', p.action === 'LOG' ? 'AUDIT' : p.action),
+    decision,
+    element('td', 'n wide'),
+    element('td', 'n'));
+}
 
 /** @param {Rule} rule */
 function createRuleRow(rule) {
   const conditions = element('div', '', ...rule.conditions.map(line => element('code', '', ...breakable(line))));
   if (rule.tcp_only) conditions.append(element('div', 'hint', 'As enforced on TCP ports, without any HTTP conditions.'));
-  const text = element('td', 'text', element('div', 'conditions', element('span', 'idle', `rules[${rule.index}]`), conditions));
-  text.colSpan = 3;
-  return element('tr', 'rule', text, element('td', 'wide'), element('td', 'wide'), element('td', 'n'));
+  const index = element('span', 'idle', `rules[${rule.index}]`);
+  const text = element('td', 'text', element('div', 'conditions', index, conditions));
+  text.colSpan = 4;
+  return element('tr', 'rule', text, element('td', 'wide'), element('td', 'n'));
 }
 
-/** @param {Targets} targets */
-function describeTargets({hosts, more = 0}) {
-  const hidden = hosts.length + more - maxTargets;
-  return hosts.slice(0, maxTargets).map(shortHost).join(', ') + (hidden > 0 ? ` and ${hidden} more` : '');
+/** @param {Outcome[]} outcomes @param {boolean} hasRates @returns {Row[]} */
+function rowsOf(outcomes, hasRates) {
+  /** @type {Row[]} */
+  const rows = [];
+  const listed = new Set();
+  for (const p of outcomes) {
+    rows.push({
+      key: keyOf(p) + p.result + describeTargets(p),
+      create: () => createPolicyRow(p),
+      rate: hasRates ? formatRate(p.rate) : '–',
+      total: String(p.decisions),
+    });
+    if (listed.has(keyOf(p))) continue; // the second result of a CUSTOM policy
+    listed.add(keyOf(p));
+    for (const rule of p.rules) {
+      const key = JSON.stringify({...rule, matches: undefined});
+      rows.push({key, create: () => createRuleRow(rule), rate: '', total: String(rule.matches ?? '–')});
+    }
+  }
+  return rows;
 }
 
-/** @param {import('./model.js').Interval} interval @param {Rules} response @param {string[]} allHosts */
-export function render(interval, {rules = [], omitted, targets = {}}, allHosts) {
-  /** @param {Rule|import('./model.js').Policy} p */
-  const keyOf = p => `${p.policy} ${p.enforcement}`;
-  const rulesOf = Map.groupBy(rules, keyOf), all = policyRates(interval).map(p => ({...p, ...targets[p.policy] || {hosts: []}}));
-  // A policy with too many Services to list is one for the whole waypoint.
-  const policies = all.filter(p => view.matches('policy-search', p.policy, ...p.more ? allHosts : p.hosts, ...(rulesOf.get(keyOf(p)) || []).flatMap(r => r.conditions)));
-  // The policies that deny come first, unless the reader picks a column.
-  policies.sort((a, b) => a.policy.localeCompare(b.policy, undefined, {numeric: true}));
-  view.sortRows(policies, byId('policy-table'), 'policy-sort', 'decision', {
-    name: p => p.policy, targets: p => p.hosts[0], action: p => p.action, rate: p => p.rate, total: p => p.decisions,
-    decision: p => p.result !== 'denied' || !p.decisions ? 2 : p.rate ? 0 : 1,
+/** Ranks the policies that deny now first, and then those that have denied. @param {Outcome} p */
+function decisionRank(p) {
+  const hasDenied = p.result === 'denied' && p.decisions > 0;
+  if (!hasDenied) return 2;
+  return p.rate ? 0 : 1;
+}
+
+/** @param {Loaded} loaded @param {number} matching the number of outcomes that match the search */
+function describeTable({policies = [], omitted}, matching) {
+  if (!policies.length) return 'No AuthorizationPolicy applies.';
+  const sentences = [];
+  if (!matching) sentences.push('No policy matches your search.');
+  if (matching > maxPolicies) sentences.push(`… and ${matching - maxPolicies} more. Search or sort to find them.`);
+  sentences.push("A policy's total is since startup, and a rule's since it last changed or moved.");
+  sentences.push('Only the first rule that matches counts. A request that DENY and ALLOW policies both check counts twice.');
+  if (omitted) sentences.push(`The list omits ${plural(omitted, 'more rule')}.`);
+  return sentences.join(' ');
+}
+
+/**
+ * @param {import('./model.js').Interval} interval @param {Loaded|undefined} loaded undefined if it is not known
+ * @param {string[]} allHosts @param {boolean} stale whether the waypoint is unreachable
+ */
+export function render(interval, loaded, allHosts, stale) {
+  /** @param {Outcome} p */
+  const matchesSearch = p => {
+    // A policy with too many Services to list is one for the whole waypoint.
+    const hosts = p.more ? allHosts : p.hosts;
+    return view.matches('policy-search', p.policy, ...hosts, ...p.rules.flatMap(rule => rule.conditions));
+  };
+  const outcomes = findOutcomes(interval, loaded || {}).filter(matchesSearch);
+  outcomes.sort((a, b) => a.policy.localeCompare(b.policy, undefined, {numeric: true}));
+  view.sortRows(outcomes, byId('policy-table'), 'policy-sort', 'decision', {
+    name: p => p.policy,
+    targets: p => p.hosts[0],
+    action: p => p.action,
+    decision: decisionRank,
+    rate: p => p.rate,
+    total: p => p.decisions,
   });
-  const rows = policies.slice(0, maxPolicies).flatMap(p => {
-    // A CUSTOM policy has a row for each result, but its rules appear once.
-    const own = rulesOf.get(keyOf(p)) || [], hosts = describeTargets(p);
-    rulesOf.delete(keyOf(p));
-    return [
-      {key: policyKey(p) + hosts, create: () => createPolicyRow(p, hosts), rate: formatRate(p.rate), total: String(p.decisions)},
-      ...own.map(rule => ({
-        key: JSON.stringify({...rule, matches: undefined}), create: () => createRuleRow(rule), rate: '', total: String(rule.matches ?? '–'),
-      })),
-    ];
-  });
+  const rows = rowsOf(outcomes.slice(0, maxPolicies), interval.hasRates);
   syncChildren(byId('policies'), rows, row => row.key, row => row.create(), (tr, {rate, total}) => {
     const [rateCell, totalCell] = [...tr.children].slice(-2);
     setText(rateCell, rate);
     setText(totalCell, total);
   });
-  setText(byId('policies-note'), !all.length ? 'No AuthorizationPolicy applies. Any client that can reach the waypoint is allowed.' : [
-    !policies.length ? 'No policy matches your search.' : policies.length > maxPolicies ? `… and ${policies.length - maxPolicies} more. Search or sort to find them.` : '',
-    'Totals are since startup, and only the first rule that matches counts. A request that DENY and ALLOW policies both check counts twice.',
-    omitted ? `The list omits ${plural(omitted, 'more rule')}.` : '',
-  ].join(' '));
+  setText(byId('policies-stale'), stale && loaded ? 'Out of date, because the waypoint is unreachable.' : '');
+  setText(byId('policies-note'), loaded ? describeTable(loaded, outcomes.length) : 'Loading the policies…');
 }

@@ -1,5 +1,8 @@
 // @ts-check
 // Groups requests that failed or were denied in the same way.
+import {shortIdentity} from './format.js';
+import * as view from './view.js';
+
 /** @typedef {import('./request-row.js').Request} Request */
 
 /**
@@ -36,8 +39,13 @@ export const groupRequests = requests => [...Map.groupBy(requests, repeatKey).va
  */
 export function variedFirst(groups) {
   const kinds = Map.groupBy(groups, ({request: r}) => JSON.stringify([r.service, r.status, r.policy, r.cause]));
-  return [...new Set([...[...kinds.values()].map(all => all[0]), ...groups])];
+  const firsts = [...kinds.values()].map(all => all[0]);
+  return [...new Set([...firsts, ...groups])];
 }
 
 /** Reports whether a policy denied r. @param {Request} r */
 export const isDenial = r => r.verdict === 'denied' && !r.cause;
+
+/** Reports whether r has each word of a search. @param {Request} r @param {view.Setting} setting */
+export const matchesSearch = (r, setting) =>
+  view.matches(setting, r.service, shortIdentity(r.client || ''), r.path, r.policy, r.reason);

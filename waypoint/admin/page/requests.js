@@ -1,36 +1,47 @@
 // @ts-check
-// The lists of requests: the recent ones from /recent, and the live ones from /tap.
-import {button, byId, setAttributes, setText, syncChildren} from './dom.js';
-import {plural, shortIdentity} from './format.js';
-import {groupRequests, isDenial, repeatKey, variedFirst} from './request-groups.js';
+// The lists of recent requests from /recent, and the controls of the Requests tab.
+import {button, byId, isInUse, setAttributes, setText, syncChildren} from './dom.js';
+import {plural} from './format.js';
+import * as live from './live-requests.js';
+import {groupRequests, isDenial, matchesSearch, variedFirst} from './request-groups.js';
 import {createRequestRow, requestKey} from './request-row.js';
 import * as view from './view.js';
 
 /** @typedef {import('./request-row.js').Request} Request @typedef {import('./request-groups.js').Group} Group */
 
-/** The rows in a list, until the reader asks for more, and the rows in the other views. */
-const pageRows = 30, overviewRows = 3, denialRows = 5;
+/** The rows in the Requests tab, until the reader asks for more. */
+const pageRows = 30;
+const overviewRows = 3;
+const denialRows = 5;
 
-/** The parameters of /tap and /recent, which are also the form's fields and the view's settings. @type {view.Setting[]} */
-const filterNames = ['service', 'path', 'client', 'status', 'cause'];
+/** This is tap.MaxRecent. */
+const keptPerReplica = 200;
 
-/** @type {AbortController|undefined} */ let stream;
-/** The source and filter that the list was last set up for. @type {string|undefined} */ let appliedView;
-/** The rows of the recent requests. @type {Group[]} */ let groups = [];
-let paused = false, maxRows = pageRows;
+/** The parameters of /tap and /recent. @type {view.Setting[]} */
+const parameterNames = ['service', 'path', 'client', 'status', 'cause'];
+/** The form's fields, which are also the view's settings. The page itself searches for the text. @type {view.Setting[]} */
+const filterNames = [...parameterNames, 'text'];
+
+/** The source and filter that the list was last set up for. @type {string|undefined} */
+let appliedView;
+/** The rows of the recent requests. @type {Group[]} */
+let groups = [];
+let paused = false;
+let maxRows = pageRows;
 
 const isLive = () => view.get('live') !== '';
-const filterQuery = () => String(new URLSearchParams(filterNames.filter(view.get).map(name => [name, view.get(name)])));
+
+function filterQuery() {
+  const parameters = parameterNames.filter(view.get).map(name => [name, view.get(name)]);
+  return String(new URLSearchParams(parameters));
+}
 
 /** Returns the path of the recent requests that the current view shows, if it shows any. */
 export function recentPath() {
-  if (view.tab() === 'requests') return isLive() || paused ? undefined : `recent?${filterQuery()}`;
-  return view.tab() === 'configuration' ? undefined : 'recent';
+  if (view.tab() === 'configuration') return undefined;
+  if (view.tab() !== 'requests') return 'recent';
+  return isLive() || paused ? undefined : `recent?${filterQuery()}`;
 }
-
-/** Reports whether the reader is using an element of a list, which must then stay in place. @param {HTMLElement} list */
-const isInUse = list => list.matches(':hover, :focus-within') && list.childElementCount > 0 ||
-  !getSelection()?.isCollapsed && list.contains(getSelection()?.anchorNode || null);
 
 /** @param {Group} group */
 const groupKey = ({request, count, atLeast}) => requestKey(request) + count + atLeast;
@@ -41,88 +52,76 @@ function renderList(id, rows, withCommand) {
   syncChildren(byId(id), unique, groupKey, g => createRequestRow(g, g === withCommand));
 }
 
+/** Reports whether a list must stay in place for the reader, and says so on the page. @param {string} id */
+function holdIfInUse(id) {
+  const inUse = isInUse(byId(id));
+  setText(byId(`${id}-paused`), inUse ? 'Paused while you use the list' : '');
+  return inUse;
+}
+
 function renderPage() {
   renderList('requests', groups.slice(0, maxRows));
   byId('more-requests').hidden = groups.length <= maxRows;
 }
 
-/** Shows the response to `recentPath`. @param {Request[]} requests */
-export function renderRecent(requests) {
-  if (view.tab() === 'requests') {
-    if (isLive() || paused || isInUse(byId('requests'))) return;
-    groups = groupRequests(requests);
-    renderPage();
-    setText(byId('tap'), requests.length ? `${plural(groups.reduce((sum, g) => sum + g.count, 0), 'request')} listed, newest first. Repeats share a row. Queries and header values are not kept.`
-      : `No denied or failed requests${filterQuery() ? ' match the filter' : ' since the waypoint started'}. Select Live to see successful ones.`);
-    return;
+function describeRecent() {
+  const limit = `Each replica keeps ${keptPerReplica} requests, and counts the repeats that it drops.`;
+  const count = groups.reduce((sum, g) => sum + g.count, 0);
+  if (count) {
+    return `${plural(count, 'request')} listed, newest first. Repeats share a row. ${limit} Queries and header values are not kept.`;
   }
+  const hasFilter = filterNames.some(view.get);
+  const scope = hasFilter ? `match the filter. ${limit}` : 'since the waypoint started.';
+  return `No denied or failed requests ${scope} Select Live to see successful ones.`;
+}
+
+/** @param {Request[]} requests */
+function renderRequestsTab(requests) {
+  if (isLive() || paused || holdIfInUse('requests')) return;
+  groups = groupRequests(requests.filter(r => matchesSearch(r, 'text')));
+  renderPage();
+  setText(byId('tap'), describeRecent());
+}
+
+/** @param {Group[]} rows */
+function renderLatest(rows) {
+  if (holdIfInUse('latest')) return;
   // An application's own 404 is less urgent than anything that the waypoint did.
   /** @param {Group} group */
-  const isMinor = ({request: r}) => Number(!r.reason && !r.failed_open);
-  const rows = groupRequests(requests);
-  const latest = variedFirst(rows).sort((a, b) => isMinor(a) - isMinor(b)).slice(0, overviewRows);
-  const denied = variedFirst(rows.filter(({request: r}) => isDenial(r) && view.matches('policy-search', r.service, shortIdentity(r.client || ''), r.path, r.policy, r.reason)));
-  if (!isInUse(byId('latest'))) renderList('latest', latest, latest.find(g => g.request.explain));
-  if (!isInUse(byId('denials'))) renderList('denials', denied.slice(0, denialRows));
+  const isMinor = ({request}) => !request.reason && !request.failed_open;
+  const sorted = variedFirst(rows).sort((a, b) => Number(isMinor(a)) - Number(isMinor(b)));
+  const latest = sorted.slice(0, overviewRows);
+  renderList('latest', latest, latest.find(g => g.request.explain));
   byId('latest-section').hidden = !latest.length;
+}
+
+/** @param {Group[]} rows */
+function renderDenials(rows) {
+  if (holdIfInUse('denials')) return;
+  const denied = rows.filter(({request}) => isDenial(request) && matchesSearch(request, 'policy-search'));
+  renderList('denials', variedFirst(denied).slice(0, denialRows));
   byId('denials-section').hidden = !denied.length;
 }
 
-/**
- * Adds r at the top of the live list. A failure replaces the row of its previous occurrence.
- * @param {Request} r @param {boolean} atLeast whether the stream has skipped requests
- */
-function addLiveRow(r, atLeast) {
-  const list = byId('requests'), key = repeatKey(r), failed = r.reason || r.failed_open || r.retried || (r.status || 0) >= 400;
-  const previous = /** @type {HTMLElement[]} */ ([...list.children]).find(row => failed && row.dataset.repeat === key);
-  const count = Number(previous?.dataset.count || 0) + 1;
-  if (previous && isInUse(previous)) {
-    previous.dataset.count = String(count);
+/** Shows the response to `recentPath`. @param {Request[]} requests */
+export function renderRecent(requests) {
+  if (view.tab() === 'requests') {
+    renderRequestsTab(requests);
     return;
   }
-  const row = createRequestRow({request: r, count, atLeast});
-  Object.assign(row.dataset, {repeat: key, count});
-  previous?.remove();
-  list.prepend(row);
-  while (list.childElementCount > 2 * pageRows) list.lastElementChild?.remove();
-}
-
-/** Streams requests until the view changes. */
-async function streamLive() {
-  const current = new AbortController(), status = byId('tap');
-  stream = current;
-  try {
-    const response = await fetch(`tap?${filterQuery()}`, {signal: current.signal});
-    if (!response.ok || !response.body) throw new Error((await response.text()).trim());
-    setText(status, 'Waiting for requests.');
-    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    for (let rest = '', skipped = false; ;) {
-      const {done, value} = await reader.read();
-      if (done) throw new Error('the waypoint closed the stream');
-      const lines = (rest + value).split('\n');
-      rest = lines.pop() || '';
-      for (const text of lines) {
-        const line = /** @type {Request} */ (JSON.parse(text));
-        if (line.missed && !skipped) {
-          skipped = true;
-          for (const count of byId('requests').querySelectorAll('.count')) count.textContent = (count.textContent || '').replace(/\+?$/, '+');
-        }
-        if (line.at) addLiveRow(line, skipped);
-        if (line.missed) setText(status, `${line.missed} more requests were skipped. Use a filter to narrow the list.`);
-        else if (line.at) setText(status, 'Showing requests as they complete.');
-      }
-    }
-  } catch (e) {
-    if (!current.signal.aborted) setText(status, `Cannot show live requests: ${e instanceof Error ? e.message : e}`);
-  }
+  const rows = groupRequests(requests);
+  renderLatest(rows);
+  renderDenials(rows);
 }
 
 /** Starts or stops the stream, which runs only while someone can see it. */
 export function syncStream() {
-  stream?.abort();
+  live.stop();
   setText(byId('pause'), paused ? 'Resume' : 'Pause');
   setText(byId('tap'), paused ? 'Paused.' : '');
-  if (view.tab() === 'requests' && isLive() && !paused && !document.hidden) void streamLive();
+  setText(byId('requests-paused'), '');
+  const isVisible = view.tab() === 'requests' && !document.hidden;
+  if (isVisible && isLive() && !paused) live.start(filterQuery());
 }
 
 /** @param {string} name */
@@ -130,13 +129,13 @@ const field = name => /** @type {HTMLInputElement} */ (byId('filter').querySelec
 
 /** Resets the list if the tab, the source or the filter in the URL has changed. */
 export function applyView() {
-  const wanted = [view.tab(), isLive(), filterQuery()].join();
+  const wanted = JSON.stringify([view.tab(), isLive(), filterNames.map(view.get)]);
   if (wanted === appliedView) return;
   appliedView = wanted;
   for (const name of filterNames) field(name).value = view.get(name);
-  [...byId('sources').children].forEach((b, i) => {
-    setAttributes(b, {'aria-pressed': String(Boolean(i) === isLive())});
-  });
+  const [recentButton, liveButton] = byId('sources').children;
+  setAttributes(recentButton, {'aria-pressed': String(!isLive())});
+  setAttributes(liveButton, {'aria-pressed': String(isLive())});
   paused = false;
   maxRows = pageRows;
   groups = [];
@@ -146,14 +145,16 @@ export function applyView() {
 
 /** Opens the requests with a new filter. @param {view.Settings} filter */
 export function show(filter) {
-  view.set({...Object.fromEntries(filterNames.map(name => [name, filter[name] || ''])), tab: 'requests', live: filter.live || ''});
+  const cleared = Object.fromEntries(filterNames.map(name => [name, '']));
+  view.set({...cleared, live: '', ...filter, tab: 'requests'});
   byId('requests-title').focus({preventScroll: true});
 }
 
 export function init() {
-  byId('sources').append(button('Recent denials and failures', () => view.set({live: ''})), button('Live', () => view.set({live: '1'})));
+  byId('sources').append(button('Recent denials and failures', () => view.set({live: ''})));
+  byId('sources').append(button('Live', () => view.set({live: '1'})));
   byId('latest-all').append(button('Show all', () => show({}), 'link'));
-  byId('denials-all').append(button('Show all', () => show({status: 'denied'}), 'link'));
+  byId('denials-all').append(button('Show all', () => show({status: 'denied', text: view.get('policy-search')}), 'link'));
   byId('more-requests').append(button('Show more', () => {
     maxRows += pageRows;
     renderPage();
@@ -164,7 +165,6 @@ export function init() {
   });
   byId('filter').addEventListener('submit', event => {
     event.preventDefault();
-    appliedView = undefined; // restarts a broken stream even if the filter is the same
     view.set(Object.fromEntries(filterNames.map(name => [name, field(name).value.trim()])));
   });
 }

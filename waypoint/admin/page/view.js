@@ -4,7 +4,8 @@
 import {button, setAttributes} from './dom.js';
 
 /**
- * @typedef {'tab'|'live'|'earlier'|'search'|'policy-search'|'open'|'sort'|'policy-sort'|'map-service'|'map-caller'|'service'|'path'|'client'|'status'|'cause'} Setting
+ * @typedef {'tab'|'live'|'earlier'|'search'|'policy-search'|'open'|'sort'|'policy-sort'|'map-service'|'map-caller'|'service'|'path'|'client'|
+ *   'status'|'cause'|'text'} Setting
  * @typedef {Partial<Record<Setting, string>>} Settings
  */
 
@@ -12,21 +13,28 @@ import {button, setAttributes} from './dom.js';
 export const get = name => new URLSearchParams(location.hash.slice(1)).get(name) || '';
 
 /** Reports whether texts contain each word of a search. @param {Setting} name @param {...(string|undefined)} texts */
-export const matches = (name, ...texts) => get(name).toLowerCase().split(' ').every(word => !word || texts.some(text => text?.toLowerCase().includes(word)));
+export function matches(name, ...texts) {
+  const words = get(name).toLowerCase().split(' ').filter(Boolean);
+  return words.every(word => texts.some(text => text?.toLowerCase().includes(word)));
+}
 
 /** Returns the name of the selected tab. */
 export const tab = () => ['requests', 'policies', 'configuration'].includes(get('tab')) ? get('tab') : 'overview';
 
-/** @type {string|undefined} */ let shownTab;
+/** @type {string|undefined} */
+let shownTab;
 
 /** Shows the selected tab, and makes the links to the tabs keep the other settings. */
 export function applyTab() {
   for (const link of document.querySelectorAll('nav a')) {
-    const name = link.getAttribute('data-tab') || '', settings = new URLSearchParams(location.hash.slice(1));
+    const name = link.getAttribute('data-tab') || '';
+    const settings = new URLSearchParams(location.hash.slice(1));
     settings.set('tab', name);
     setAttributes(link, {href: `#${settings}`, 'aria-current': name === tab() ? 'page' : 'false'});
   }
-  for (const panel of document.querySelectorAll('[data-panel]')) panel.toggleAttribute('hidden', panel.getAttribute('data-panel') !== tab());
+  for (const panel of document.querySelectorAll('[data-panel]')) {
+    panel.toggleAttribute('hidden', panel.getAttribute('data-panel') !== tab());
+  }
   if (shownTab && shownTab !== tab()) scrollTo(0, 0);
   shownTab = tab();
 }
@@ -39,7 +47,8 @@ export function applyTab() {
 export function set(changes, replace = false) {
   const settings = new URLSearchParams(location.hash.slice(1));
   for (const [name, value] of Object.entries(changes)) {
-    if (value) settings.set(name, value); else settings.delete(name);
+    if (value) settings.set(name, value);
+    else settings.delete(name);
   }
   history[replace ? 'replaceState' : 'pushState'](null, '', `#${settings}`);
   dispatchEvent(new HashChangeEvent('hashchange'));
@@ -56,7 +65,8 @@ export function makeSortable(table, setting) {
     if (!column) continue;
     // The first click on a numeric column shows the highest values.
     const [first, second] = th.classList.contains('n') ? [`-${column}`, column] : [column, `-${column}`];
-    th.replaceChildren(button(th.textContent || '', () => set({[setting]: get(setting) === first ? second : first}), 'sort'));
+    const toggleOrder = () => set({[setting]: get(setting) === first ? second : first});
+    th.replaceChildren(button(th.textContent || '', toggleOrder, 'sort'));
   }
 }
 
@@ -68,14 +78,19 @@ export function makeSortable(table, setting) {
  * @param {Record<string, (row: T) => string|number|undefined>} columns
  */
 export function sortRows(rows, table, setting, defaultColumn, columns) {
-  const order = Object.hasOwn(columns, get(setting).replace(/^-/, '')) ? get(setting) : defaultColumn;
-  const column = order.replace(/^-/, ''), sign = order === column ? 1 : -1;
+  const isKnownColumn = Object.hasOwn(columns, get(setting).replace(/^-/, ''));
+  const order = isKnownColumn ? get(setting) : defaultColumn;
+  const column = order.replace(/^-/, '');
+  const sign = order === column ? 1 : -1;
+  const direction = sign > 0 ? 'ascending' : 'descending';
   for (const th of table.querySelectorAll('th')) {
-    setAttributes(th, {'aria-sort': th.dataset.column !== column ? 'none' : sign > 0 ? 'ascending' : 'descending'});
+    setAttributes(th, {'aria-sort': th.dataset.column === column ? direction : 'none'});
   }
   rows.sort((a, b) => {
-    const x = columns[column](a), y = columns[column](b);
+    const x = columns[column](a);
+    const y = columns[column](b);
     if (x === undefined || y === undefined) return Number(x === undefined) - Number(y === undefined);
-    return sign * (x < y ? -1 : x > y ? 1 : 0);
+    if (x === y) return 0;
+    return x < y ? -sign : sign;
   });
 }
