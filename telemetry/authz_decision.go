@@ -23,6 +23,10 @@ type Verdict struct {
 	Action string
 	// Allowed reports whether the request or connection is allowed.
 	Allowed bool
+	// ExplainArgs describes a denied request as arguments of "waypoint authz
+	// explain", quoted for a POSIX shell. It is set only in that request's own copy
+	// of the Verdict, which keeps the Record of every other request small.
+	ExplainArgs string
 }
 
 // NoPolicy is the value of Verdict.Policy when no policy matched. Envoy uses
@@ -57,10 +61,6 @@ type Authz struct {
 	// compute it. For allowed requests it is set only if Record.Wanted includes
 	// [WantReasons].
 	Detail string
-	// ExplainArgs describes a denied request as arguments of "waypoint authz
-	// explain", quoted for a POSIX shell. It is empty if none would reproduce the
-	// denial.
-	ExplainArgs string
 }
 
 // Reason returns a sentence that explains the decision. It returns a.Detail if

@@ -42,6 +42,15 @@ func (r *Record) OriginalPath() string {
 	return r.Path
 }
 
+// TokenParams returns the names of the query parameters from which the request's
+// filters read a credential. The record's FilterState provides them.
+func (r *Record) TokenParams() []string {
+	if filters, ok := r.FilterState.(interface{ TokenParams() []string }); ok {
+		return filters.TokenParams()
+	}
+	return nil
+}
+
 // FromApplication reports whether the response status came from an endpoint,
 // and not from the proxy or one of its filters.
 func (r *Record) FromApplication() bool { return r.ResponseCodeDetails == "via_upstream" }

@@ -82,7 +82,7 @@ func (e celExpressionList) evaluate(r *telemetry.Record) string {
 			out = append(out, unknownLabelValue...)
 		}
 		if bytes.ContainsAny(out[start:], "=.") { // it may be a path with a credential
-			out = append(out[:start], redact.MaskCredentials(string(out[start:]), r.TokenParams...)...)
+			out = append(out[:start], redact.MaskCredentials(string(out[start:]), r.TokenParams()...)...)
 		}
 		out = out[:start+min(len(out)-start, maxLabelValueBytes)]
 		for j := start; j < len(out); j++ {

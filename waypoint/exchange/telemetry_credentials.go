@@ -17,6 +17,7 @@ func (e *exchange) maskCredentials() {
 			r.GRPCMessage = text
 		}
 	}
+	tokenParams := r.TokenParams()
 	var masked *message.Head
 	copyRequest := func() {
 		if masked == nil {
@@ -25,7 +26,7 @@ func (e *exchange) maskCredentials() {
 			r.RequestHeaders = (*headerView)(masked)
 		}
 	}
-	if path := redact.MaskCredentials(request.Path, r.TokenParams...); path != request.Path {
+	if path := redact.MaskCredentials(request.Path, tokenParams...); path != request.Path {
 		copyRequest()
 		masked.Path = path
 		r.Path = path
@@ -41,18 +42,17 @@ func (e *exchange) maskCredentials() {
 		if field.WellKnownID != header.XEnvoyOriginalPath && field.Name != "referer" {
 			continue
 		}
-		if value := redact.MaskCredentials(field.Value, r.TokenParams...); value != field.Value {
+		if value := redact.MaskCredentials(field.Value, tokenParams...); value != field.Value {
 			copyRequest()
 			masked.Fields.At(i).Value = value
 		}
 	}
 }
 
-// tokenParams returns the query parameters from which the chain's filters read a
-// credential.
-func (e *exchange) tokenParams() (names []string) {
-	for i := range e.hcm.Filters {
-		if own := e.hcm.Filters[i].TokenParams; names == nil {
+// TokenParams is called by [telemetry.Record.TokenParams].
+func (s *accessLogFilterState) TokenParams() (names []string) {
+	for i := range s.hcm.Filters {
+		if own := s.hcm.Filters[i].TokenParams; names == nil {
 			names = own
 		} else {
 			names = append(names, own...) // copies, because own has no spare capacity

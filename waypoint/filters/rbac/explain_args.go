@@ -14,6 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/redact"
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
@@ -70,6 +71,12 @@ func (r *readRecorder) FilterState(key string) (string, bool) {
 		r.hasNoFlag = true
 	}
 	return value, ok
+}
+
+// withExplainArgs returns a copy of the denial v that describes a.
+func (t *policyDecisionTable) withExplainArgs(v telemetry.Verdict, a *requestAttributes) *telemetry.Verdict {
+	v.ExplainArgs = t.explainArgs(a)
+	return &v
 }
 
 // explainArgs returns the arguments, quoted for a POSIX shell, that describe the

@@ -48,12 +48,12 @@ func (f *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 	}
 	t := f.enforcedOutcomes.lookup(&d)
 	reason := f.denialLogger.explainDecision(f.Enforced, a, a.startTime())
-	var args string
+	verdict := &t.Verdict
 	if reason != "" {
-		args = f.enforcedOutcomes.explainArgs(a)
+		verdict = f.enforcedOutcomes.withExplainArgs(t.Verdict, a)
 	}
 	reason = withHoldNotice(x, t, reason)
 	f.denialLogger.logDenial(a, t, cmp.Or(reason, t.Reason()), nil)
-	decision := telemetry.Authz{Verdict: &t.Verdict, Detail: reason, ExplainArgs: args}
+	decision := telemetry.Authz{Verdict: verdict, Detail: reason}
 	return &filter.Denial{TerminationDetails: d.Details, AuthzDecision: decision}, true
 }
