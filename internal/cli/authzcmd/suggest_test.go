@@ -192,6 +192,7 @@ func TestSuggestNamesOpenServices(t *testing.T) {
 		},
 		{"an ALLOW policy", input(atWaypoint, samePods, policyYAML("p", onSecond)), suggest, exitOK, "!stays open"},
 		{"a policy for the Gateway", input(atWaypoint, samePods, policyYAML("p", onGateway)), suggest, exitOK, "!stays open"},
+		{"a replaced policy for every client", input(atWaypoint, policyYAML("p", cartTargetRef+onlyGet)), suggest, exitOK, "!stays open"},
 		{"a policy for everybody's GET", input(atWaypoint, policyYAML("p", onGateway+onlyGet)), suggest, exitOK, "Service/shop/cart stays open"},
 		{
 			"a policy for everybody's POST to one path",
