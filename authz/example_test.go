@@ -164,7 +164,7 @@ func ExampleChain() {
 		v := chain.Decide(r)
 		fmt.Println(r.Path, "allowed:", v.Allowed, "by", v.Policy)
 		if v.Custom != nil {
-			fmt.Println("  if the provider agrees:", v.Custom.Source.Name)
+			fmt.Println("  if the provider agrees:", v.IfProviderAllows().Decision)
 		}
 		if v.Audit != nil {
 			fmt.Println("  to be logged:", v.Audit.Source.Name)
@@ -175,8 +175,8 @@ func ExampleChain() {
 	}
 	// Output:
 	// /admin/users allowed: false by ns[shop]-policy[no-admin]-rule[0]
-	// /account/7 allowed: true by ns[shop]-policy[from-web]-rule[0]
-	//   if the provider agrees: login
+	// /account/7 allowed: false by ns[shop]-policy[login]-rule[0]
+	//   if the provider agrees: allowed by ns[shop]-policy[from-web]-rule[0]
 	//   to be logged: trail
 	//   with the dry run: false
 }

@@ -22,6 +22,8 @@ type Explanation struct {
 	// values that the policies see, in the order in which they are first
 	// tested.
 	Values []Value `json:"values"`
+
+	missing Facts // that may have caused a denial; only after [Chain.UseMesh]
 }
 
 // A Value holds the name of one request attribute and the value that policies
@@ -85,6 +87,9 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	defer e.releaseHeaders()
 	firstMatchIndex := s.firstMatch(&e)
 	x := Explanation{Decision: *e.decision(firstMatchIndex), Nearest: -1}
+	if s.mesh != nil && !x.Decision.Allowed {
+		x.missing = e.unknownFactsAt(firstMatchIndex)
+	}
 	ranked := e.rankPolicies(len(s.policies))
 	top := pickPolicies(ranked, firstMatchIndex, n)
 	for _, at := range top {

@@ -32,7 +32,12 @@ func (x ChainExplanation) String() string {
 	if r := x.Verdict.Reading; r != nil {
 		text += notation.Reading(r.Path, r.Host) + ": "
 	}
-	text += x.decisionReason()
+	if v := &x.Verdict; v.awaitsProvider() {
+		custom := PolicyExplanation{Policy: v.Policy, Source: v.Source}
+		text += "CUSTOM policy " + custom.ruleName() + " matches, and its provider has not allowed the request"
+	} else {
+		text += x.decisionReason()
+	}
 	if x.Verdict.Allowed && x.Verdict.Custom != nil {
 		text += "; an extension provider makes the final decision"
 	}
@@ -110,6 +115,9 @@ func (x *Explanation) format(o notation.Outcome, reached bool) string {
 	}
 	if x.Omitted > 0 {
 		fmt.Fprintf(&b, "   … and %d more\n", x.Omitted)
+	}
+	for fact := range x.missing.All() {
+		fmt.Fprintf(&b, "   %s\n", fact.advice())
 	}
 	return b.String()
 }

@@ -152,7 +152,7 @@ func TestShadowPoliciesDoNotAffectDecision(t *testing.T) {
 				bare[i].Enforced = nil
 			}
 		}
-		with, without := c.Decide(r), bare.Decide(r)
+		with, without := c.Decide(r).IfProviderAllows(), bare.Decide(r)
 		if with.Allowed != without.Allowed || with.Policy != without.Policy {
 			return fmt.Sprintf("with shadows %+v, without %+v", with.Decision, without.Decision)
 		}

@@ -112,6 +112,10 @@ func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 		return all
 	}
 	v := chain.Decide(requestWithHeaders("a"))
+	if want := "denied, unless the extension provider of opa allows it"; v.String() != want || v.Stage != 0 {
+		t.Errorf("every stage matches: verdict = %q in stage %d, want %q in stage 0", v, v.Stage, want)
+	}
+	v = v.IfProviderAllows()
 	wantNames := [4]string{
 		"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny", "allowed by dry allow",
 	}

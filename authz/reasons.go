@@ -177,7 +177,7 @@ func (e *requestEvaluator) explainLeafClause(c Clause, negated bool) []Reason {
 	if !isForReading && e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
 		x.Got += " (ambiguous)"
 	}
-	if claim, ok := c.(*MetadataIs); ok && e.lacksTokenFor(claim) {
+	if claim, ok := c.(*MetadataIs); ok && e.lacksTokenFor(claim) && !e.isUnknownClaim(claim) {
 		x.Got += " (no token)"
 	}
 	return []Reason{x}

@@ -17,6 +17,9 @@ type Why struct {
 	Looked, Policies int
 	// Spent is the number of clauses that were examined.
 	Spent int
+	// Unknown holds the facts that the request lacks and that the deciding policy
+	// tests. If no policy matched, it covers all of them.
+	Unknown Facts
 }
 
 // maxListedAlternatives is the number of expected values of one attribute that
@@ -42,7 +45,7 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	e.maxListedValues = maxListedAlternatives
 	defer e.releaseHeaders()
 	first := s.firstMatch(&e)
-	w := Why{Decision: *e.decision(first), Policies: len(s.policies)}
+	w := Why{Decision: *e.decision(first), Policies: len(s.policies), Unknown: e.unknownFactsAt(first)}
 	if first < len(s.policies) {
 		p := &s.policies[first]
 		w.Looked = 1

@@ -75,7 +75,7 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 		{Chain{{Enforced: deny}}, "DENY: policy get matches", "ALLOW: no DENY policy matches, and there is no ALLOW policy"},
 		{
 			Chain{{Shadow: deny, Provider: "opa"}, {Enforced: allow}},
-			"ALLOW: policy get matches; an extension provider makes the final decision", "DENY: the only ALLOW rule does not match",
+			"DENY: CUSTOM policy get matches, and its provider has not allowed the request", "DENY: the only ALLOW rule does not match",
 		},
 	} {
 		for method, want := range map[string]string{"GET": c.get, "POST": c.post} {

@@ -33,6 +33,9 @@ func (s *PolicySet) deriveTCPRules() *PolicySet {
 	tcp.identityFromPeerCertificate = s.identityFromPeerCertificate
 	tcp.trustDomain = s.trustDomain
 	tcp.positions = s.positions
+	tcp.facts = s.facts
+	tcp.mesh = s.mesh
+	tcp.isAtPod = s.isAtPod
 	tcp.indexMode = s.indexMode
 	for _, p := range s.policies {
 		var remover httpClauseRemover

@@ -1,9 +1,11 @@
 package authztest_test
 
 import (
-	"log/slog"
+	"errors"
+	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -38,6 +40,26 @@ func TestRunReportsFailingCase(t *testing.T) {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("output does not contain %q:\n%s", want, out)
 		}
+	}
+}
+
+// TestRunAsksForTrustDomain runs the failing test in a subprocess.
+func TestRunAsksForTrustDomain(t *testing.T) {
+	if policies := os.Getenv("AUTHZTEST_POLICIES"); policies != "" {
+		authztest.Run(t, policies, "testdata/cases.yaml")
+		return
+	}
+	policies := filepath.Join(t.TempDir(), "policy.yaml")
+	testutil.WriteFile(t, policies, `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: read, namespace: shop}
+spec: {rules: [{from: [{source: {principals: [example.org/ns/web/sa/front]}}]}]}
+`)
+	self := exec.Command(os.Args[0], "-test.run=^TestRunAsksForTrustDomain$")
+	self.Env = append(os.Environ(), "AUTHZTEST_POLICIES="+policies)
+	out, err := self.CombinedOutput()
+	if want := "add the MeshConfig"; err == nil || !strings.Contains(string(out), want) {
+		t.Errorf("the test run ended with %v, want a failure that says %q:\n%s", err, want, out)
 	}
 }
 
@@ -77,36 +99,32 @@ cases:
 	authztest.Middleware{}.Run(t, "p.yaml", "server.yaml")
 }
 
-// TestMiddlewareWarnsAboutUnknownPort verifies that a case that depends on an
-// unknown port passes with a warning, and that other cases get none.
-func TestMiddlewareWarnsAboutUnknownPort(t *testing.T) {
-	const requireToken = `action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}, ` +
-		`{from: [{source: {notRequestPrincipals: ["*"]}}], to: [{operation: {ports: ["80"]}}]}]`
-	const allowPort = `rules: [{to: [{operation: {methods: [GET], ports: ["80"]}}]}]`
+// TestMiddlewareLacksWhatServerLacks verifies that a case gets the decision of a server
+// with the same options.
+func TestMiddlewareLacksWhatServerLacks(t *testing.T) {
+	const (
+		onCart       = `targetRefs: [{kind: Service, group: "", name: cart}], `
+		denyPort     = `action: DENY, rules: [{to: [{operation: {ports: ["81"]}}]}]`
+		requireToken = `action: DENY, rules: [{from: [{source: {notRequestPrincipals: ["*"]}}]}]`
+	)
+	verifiesTokens := httpauthz.Options{Claims: func(*http.Request) (map[string]any, error) { return nil, errors.ErrUnsupported }}
 	for _, c := range []struct {
 		name, policy, testCase string
-		option                 uint16
-		wantWarning            bool
+		options                httpauthz.Options
 	}{
-		{"denied on one port", requireToken, `to: GET /, expect: deny`, 0, true},
-		{"the option sets the port", requireToken, `to: GET /, expect: deny`, 80, false},
-		{"the case sets the port", requireToken, `to: GET /, port: 80, expect: deny`, 0, false},
-		{"denied on every port", requireToken, `to: GET /admin, expect: deny`, 0, false},
-		{"allowed on every port", requireToken, `to: GET /, jwt: {iss: a, sub: b}, expect: allow`, 0, false},
-		{"allowed on one port", allowPort, `to: GET /, expect: deny`, 0, true},
-		{"allowed on no port", allowPort, `to: POST /, expect: deny`, 0, false},
+		{"without the Service's port", onCart + denyPort, "port: 80, expect: deny", httpauthz.Options{}},
+		{"with the Service's port", onCart + denyPort, "expect: allow", httpauthz.Options{Port: 80}},
+		{"on the pod's denied port", denyPort, "port: 81, expect: deny", httpauthz.Options{Port: 80}},
+		{"on another port of the pod", denyPort, "port: 8080, expect: allow", httpauthz.Options{Port: 81}},
+		{"without Claims", requireToken, "jwt: {iss: a, sub: b}, expect: deny", httpauthz.Options{}},
+		{"with Claims", requireToken, "jwt: {iss: a, sub: b}, expect: allow", verifiesTokens},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
 			testutil.WriteFile(t, "p.yaml", "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"+
 				"metadata: {name: p, namespace: shop}\nspec: {"+c.policy+"}\n")
-			testutil.WriteFile(t, "cases.yaml", "cases:\n- {name: example, from: web/front, "+c.testCase+"}\n")
-			var log testutil.Buffer
-			o := httpauthz.Options{Port: c.option, Log: slog.New(slog.NewTextHandler(&log, nil))}
-			authztest.Middleware{HTTP: o}.Run(t, "p.yaml", "cases.yaml")
-			if got := strings.Contains(log.String(), "set Options.Port"); got != c.wantWarning {
-				t.Errorf("logged a warning = %v, want %v:\n%s", got, c.wantWarning, log.String())
-			}
+			testutil.WriteFile(t, "cases.yaml", "cases:\n- {name: example, from: web/front, to: GET /, "+c.testCase+"}\n")
+			authztest.Middleware{HTTP: c.options}.Run(t, "p.yaml", "cases.yaml")
 		})
 	}
 }

@@ -96,8 +96,8 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 	if r.RemoteIP != client {
 		t.Errorf("RemoteIP = %v, want %v", r.RemoteIP, client)
 	}
-	if want := netip.MustParseAddrPort("10.0.0.2:443"); r.Destination != want {
-		t.Errorf("Destination = %v, want %v", r.Destination, want)
+	if want := netip.MustParseAddrPort("10.0.0.2:8443"); *r.PodDestination != want || r.Destination.Port() != 443 {
+		t.Errorf("PodDestination = %v and the Service's port = %d, want %v and 443", r.PodDestination, r.Destination.Port(), want)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != webIdentity {
 		t.Errorf("peer principal = %q, want %q", id, webIdentity)
@@ -144,8 +144,8 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 		}
 	}
 	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod); err != nil ||
-		r.Destination.Port() != 8443 {
-		t.Errorf("Request() = %+v, %v, want the local port 8443 as the destination", r, err)
+		r.Destination.Port() != 0 || !r.ClaimsUnknown {
+		t.Errorf("Request() = %+v, %v, want the Service's port and the claims to be unknown", r, err)
 	}
 }
 

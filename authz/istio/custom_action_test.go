@@ -211,7 +211,7 @@ func TestChainReportsCustomActionProvider(t *testing.T) {
 			v := chain.Decide(&authz.Request{
 				HTTP:        !tcp,
 				Destination: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), c.port),
-			})
+			}).IfProviderAllows()
 			called := ""
 			if v.Custom != nil {
 				called = v.Custom.Policy

@@ -190,12 +190,12 @@ func TestSourceIPIsTheClientUnlessForwarded(t *testing.T) {
 func TestSetIdentityDoesNotGuess(t *testing.T) {
 	chain := parseSpecs(t, `action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]`)
 	for identity, want := range map[string]struct{ allowed, invalid bool }{
-		"web/front":          {},
-		"jobs/nightly":       {allowed: true},
-		"spiffe://web/front": {allowed: true},
-		"example.org/front":  {allowed: true},
-		"ns/web":             {invalid: true},
-		"deploy/web/front":   {invalid: true},
+		"web/front":           {},
+		"jobs/nightly":        {allowed: true},
+		"spiffe://web/front":  {}, // of an unknown trust domain
+		"cluster.local/front": {allowed: true},
+		"ns/web":              {invalid: true},
+		"deploy/web/front":    {invalid: true},
 	} {
 		r := newGetRequest("/")
 		err := r.SetIdentity(identity)

@@ -62,6 +62,19 @@ func Forward(q *query.Query, rules []JWTRuleSettings, claims map[string]any) {
 	q.Claims = nil
 }
 
+// OutputHeaders returns the headers that rules write from a token, in lowercase.
+func OutputHeaders(rules []JWTRuleSettings) (names []string) {
+	for i := range rules {
+		if name := rules[i].payloadHeader; name != "" {
+			names = append(names, strings.ToLower(name))
+		}
+		for _, out := range rules[i].claimHeaders {
+			names = append(names, strings.ToLower(out.GetHeader()))
+		}
+	}
+	return names
+}
+
 // headerValue formats a claim for a header. It returns "" if the filter writes
 // no header for it.
 func headerValue(claim any) string {

@@ -60,7 +60,8 @@ func (l *linter) checkLockouts(
 		others := open[podsKey(hop)]
 		mayBeIntended := slices.ContainsFunc(others, l.deniesOtherClients)
 		if !rule.IsZero() { // a waypoint for pod IPs has no port that could be open
-			mayBeIntended = slices.ContainsFunc(others, func(other proxypath.Hop) bool { return other.Waypoint.Port != 0 })
+			hasPort := func(other proxypath.Hop) bool { return other.Waypoint.Port != 0 }
+			mayBeIntended = slices.ContainsFunc(others, hasPort)
 		}
 		if !mayBeIntended || l.isPortMeantToBeOpen(hop, rule, isClosed) {
 			l.recordLockout(hop, rule)

@@ -95,15 +95,12 @@ func IsGatewayServiceAccount(account string) bool {
 	return isGatewayName(strings.TrimSuffix(account, "-service-account"))
 }
 
-// IsLabeledAsWaypoint reports whether a Namespace, a Service or a workload names
-// gateway as its waypoint.
-func (s *Set) IsLabeledAsWaypoint(gateway istio.Object) bool {
-	is := func(w *istio.Object) bool { return w != nil && *w == gateway }
-	for namespace := range s.resources.namespaceLabels {
-		if is(s.resources.labeledWaypoint(namespace, nil)) {
-			return true
-		}
+// LacksWaypointLabel reports whether the input does not show which waypoint the Service or
+// ServiceEntry o uses, if any.
+func (s *Set) LacksWaypointLabel(o istio.Object) bool {
+	if service := s.Service(o); service != nil {
+		return service.WaypointUnknown
 	}
-	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool { return is(o.Waypoint) }) ||
-		slices.ContainsFunc(s.Mesh.Workloads, func(o istio.Workload) bool { return is(o.Waypoint) })
+	labeled, _ := s.NamespaceWaypoint(o.Namespace)
+	return labeled == nil
 }

@@ -34,7 +34,7 @@ func (s *Set) ForeignPrincipal() string {
 		return ""
 	}
 	for i := range s.Policies {
-		named := s.Policies[i].principals()
+		named := s.Policies[i].Principals()
 		if k := slices.IndexFunc(named, s.IsForeign); k >= 0 {
 			return named[k]
 		}
@@ -57,9 +57,9 @@ func (s *Set) IsForeign(principal string) bool {
 	})
 }
 
-// principals returns the principals that the rules of p name, with DOMAIN/* for each
+// Principals returns the principals that the rules of p name, with DOMAIN/* for each
 // trust domain.
-func (p *Policy) principals() (named []string) {
+func (p *Policy) Principals() (named []string) {
 	var domains []string
 	for _, rule := range p.Spec.GetRules() {
 		for _, from := range rule.GetFrom() {

@@ -33,6 +33,8 @@ func describeWithoutValues(r *authz.Reason, matched bool) string {
 	}
 	var state string
 	switch {
+	case got == "unknown":
+		state = "is unknown"
 	case got == "absent":
 		state = "is missing"
 	case got == `""`:

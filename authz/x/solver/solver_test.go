@@ -298,7 +298,8 @@ func TestAgreesWithBruteForce(t *testing.T) {
 		}
 		isStopped := func(q query.Query) bool {
 			request := must(q.ToAuthzRequest(pathnorm.Base))
-			a, b := chains[0].Decide(request), chains[1].Decide(request)
+			a := chains[0].Decide(request).IfProviderAllows()
+			b := chains[1].Decide(request).IfProviderAllows()
 			return a.Allowed && (!b.Allowed || (a.Custom == nil && b.Custom != nil))
 		}
 		s := New(Options{Default: base, Paths: pathnorm.Base})

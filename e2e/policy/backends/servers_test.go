@@ -72,7 +72,7 @@ func start(t *testing.T, s server) string {
 	command.Stderr = t.Output()
 	testutil.NoError(t, command.Start())
 	t.Cleanup(func() { _ = command.Wait() })
-	testutil.Within(t, 2*time.Minute, "the server to start", func() error {
+	testutil.Within(t, 2*time.Minute, func() error {
 		response, err := http.Get("http://" + addr + "/public/page")
 		if err != nil {
 			return err

@@ -112,7 +112,7 @@ func (d *proxyDecision) explainPolicyActions() error {
 	if err != nil {
 		return err
 	}
-	x := d.request.authzContext.authzChain.ExplainTop(request, d.request.maxRulesShownPerAction())
+	x := d.request.authzContext.authzChain.ExplainTop(request, d.request.maxRulesShownPerAction()).IfProviderAllows()
 	for i := range x.Stages {
 		d.Actions = append(d.Actions, d.request.authzContext.explainRulesOfRBACFilter(&x, i)...)
 	}

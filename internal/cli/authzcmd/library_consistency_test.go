@@ -95,6 +95,10 @@ func TestLibraryAgreesWithCheck(t *testing.T) {
 		set := testutil.Must(manifest.Load([]string{file}, manifest.Options{}))
 		typed := options
 		typed.MeshConfig = set.MeshConfig
+		if i%2 == 0 {
+			// Compile does not see the Namespace, whose label names the waypoint.
+			typed.Waypoint = "l7"
+		}
 		request := &authz.Request{HTTP: true, Method: method, Path: path, Authority: "cart"}
 		testutil.NoError(t, request.SetIdentity(client))
 		response := httptest.NewRecorder()

@@ -14,7 +14,7 @@ import (
 func (ch *checker) warnAboutDeniedReading(out *checkResult, request authz.Request, asSent authz.Verdict) {
 	ac := ch.authzContext
 	request.CheckReadings = true
-	v := ac.authzChain.Decide(&request)
+	v := ac.authzChain.Decide(&request).IfProviderAllows()
 	d, effect := &v.Decision, "denies this request"
 	if v.Allowed && v.Custom != nil && asSent.Custom == nil {
 		d = v.Custom
@@ -50,7 +50,7 @@ func (ch *checker) adviseStricterMode() string {
 			continue
 		}
 		r, err := ch.request.ToAuthzRequest(o)
-		if err == nil && !ch.authzContext.authzChain.Decide(r).Allowed {
+		if err == nil && !ch.authzContext.authzChain.Decide(r).IfProviderAllows().Allowed {
 			return ch.adviseMode(mode, o)
 		}
 	}

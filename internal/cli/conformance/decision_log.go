@@ -112,7 +112,8 @@ func (r *Result) isUnexplainedReset() bool { return r.Outcome == OutcomeUnknown 
 
 // needsDecidingPolicy reports whether r is correct only if a certain policy decided it.
 func (r *Result) needsDecidingPolicy() bool {
-	return r.Outcome == OutcomeAsExpected && r.MatchingAuthzPolicyName != "" && !r.mayReject
+	hasOnePolicy := r.MatchingAuthzPolicyName != "" && !r.mayReject && !r.policyMayDiffer
+	return r.Outcome == OutcomeAsExpected && hasOnePolicy
 }
 
 // lookup returns the waypoint's report about r, or nil if there is none.

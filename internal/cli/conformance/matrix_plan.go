@@ -160,7 +160,7 @@ func allowedInReference(chain authz.Chain, q query.Query, namespace string) bool
 	q.SourceIP = netip.MustParseAddr("127.0.0.1")
 	q.DestinationIP = netip.MustParseAddr("10.96.0.1")
 	r, err := q.ToAuthzRequest(pathnorm.Base)
-	return err == nil && chain.Decide(r).Allowed
+	return err == nil && chain.Decide(r).IfProviderAllows().Allowed
 }
 
 // request returns the request that m describes, without its decision.

@@ -15,8 +15,10 @@ import (
 // that a waypoint never sets it.
 func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	never := []string{
-		"PeerUnknown", // tunnels always use mutual TLS
-		"OtherPaths",  // the endpoint gets the path that was checked
+		"PeerUnknown",    // tunnels always use mutual TLS
+		"ClaimsUnknown",  // the JWT filter has run
+		"PodDestination", // a waypoint has no policies for pods
+		"OtherPaths",     // the endpoint gets the path that was checked
 	}
 	x := filtertest.New("GET", "/a")
 	x.Conn.TLS = true
