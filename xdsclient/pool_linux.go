@@ -11,9 +11,9 @@ func allocOffHeapMemory(n int) []byte {
 		// freeOffHeapMemory leaves such memory to the garbage collector.
 		return make([]byte, n)
 	}
-	// Huge pages of 2 MiB cause 500 times fewer page faults. The call fails if
-	// the kernel does not support them.
-	_ = unix.Madvise(b, unix.MADV_HUGEPAGE)
+	// The fault of one huge page can stall the thread for milliseconds. The call
+	// fails if the kernel does not support them.
+	_ = unix.Madvise(b, unix.MADV_NOHUGEPAGE)
 	return b
 }
 
