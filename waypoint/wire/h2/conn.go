@@ -319,8 +319,10 @@ func (c *Conn) removeStream(s *Stream, cause closeCause) {
 func (c *Conn) finishStream(s *Stream) {
 	s.recv.mu.Lock()
 	s.releaseWindow()
-	held := s.recv.reservedHeaderBytes
-	s.recv.reservedHeaderBytes = 0
+	held := s.recv.readRare().reservedHeaderBytes
+	if held != 0 {
+		s.recv.rare.reservedHeaderBytes = 0
+	}
 	s.recv.mu.Unlock()
 	c.opts.Budget.Release(held)
 

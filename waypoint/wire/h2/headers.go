@@ -267,14 +267,14 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) error {
 	v.isTunnel = s.isConnect
 	v.contentLength = b.contentLength
 	if b.tooLarge { // the headers are incomplete
-		v.headerLimitErr = b.limitError()
+		v.ensureRare().headerLimitErr = b.limitError()
 	}
 	if b.malformedReason != "" {
 		// The reset below has no effect if the connection closes first.
 		v.err = newPeerError(message.ProtocolError, b.malformedReason)
 	}
 	if b.size > largeHeaderSize {
-		v.reservedHeaderBytes = int64(b.size)
+		v.ensureRare().reservedHeaderBytes = int64(b.size)
 	}
 	v.window = newRecvWindow(c.reader.ackedWindow, c)
 	c.writer.mu.Lock()
@@ -286,7 +286,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) error {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
-		c.opts.Budget.Release(v.reservedHeaderBytes)
+		c.opts.Budget.Release(v.readRare().reservedHeaderBytes)
 		return nil
 	}
 	c.streams[s.id] = s
@@ -340,7 +340,8 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		}
 	}
 	v.mu.Lock()
-	if !final && v.nextUnreadHeaders != nil && len(v.queuedHeads)+1 >= c.opts.AbuseLimits.MaxInformationalResponses {
+	queued := v.readRare().queuedHeads
+	if !final && v.nextUnreadHeaders != nil && len(queued)+1 >= c.opts.AbuseLimits.MaxInformationalResponses {
 		v.mu.Unlock()
 		return head, nil
 	}
@@ -351,7 +352,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		v.nextUnreadHeaders = head
 		v.headersEndStream = b.endStream
 	default:
-		v.queuedHeads = append(v.queuedHeads, queuedHeaderBlock{head, b.endStream})
+		v.ensureRare().queuedHeads = append(queued, queuedHeaderBlock{head, b.endStream})
 	}
 	v.mu.Unlock()
 	c.controlFrameLimiter.refill(quotaPerDataFrame)
@@ -408,7 +409,7 @@ func (c *Conn) reserveBudgetForStream(s *Stream, n int64) bool {
 	if s.recv.err != nil { // already reset; nothing would release it
 		c.opts.Budget.Release(n)
 	} else {
-		s.recv.reservedHeaderBytes += n
+		s.recv.ensureRare().reservedHeaderBytes += n
 	}
 	return true
 }

@@ -169,7 +169,9 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetP
 	// The headers of a malformed request identify it in the log.
 	if keep == keepNothing && !s.isMalformedRequestLocked() {
 		r.nextUnreadHeaders = nil
-		r.queuedHeads = nil
+		if r.rare != nil {
+			r.rare.queuedHeads = nil
+		}
 	}
 	r.mu.Unlock()
 	s.wakeReader()
@@ -222,10 +224,10 @@ func (s *Stream) reportReset(e *message.ResetError) {
 	f := s.recv.onReset
 	var callbackDone chan struct{}
 	if f == nil {
-		s.recv.undeliveredResetErr = e
+		s.recv.ensureRare().undeliveredResetErr = e
 	} else {
 		callbackDone = make(chan struct{})
-		s.recv.resetCallbackReturned = callbackDone
+		s.recv.ensureRare().resetCallbackReturned = callbackDone
 	}
 	s.recv.onReset = nil
 	s.recv.mu.Unlock()

@@ -72,7 +72,7 @@ func (c *Conn) forEachBusyStream(do func(*Stream)) {
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
 		s.recv.mu.Lock()
-		if h := &s.recv.handlerSuspension; !h.waitingForPeerData && h.resumeHandler == nil {
+		if h := s.recv.readRare().handlerSuspension; !h.waitingForPeerData && h.resumeHandler == nil {
 			do(s)
 		}
 		s.recv.mu.Unlock()

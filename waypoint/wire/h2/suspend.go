@@ -57,7 +57,8 @@ type SuspendableStreamHandler interface {
 // as the stream's handler, under the same rules.
 func (t tunnel) WaitOrSuspend(handler SuspendableStreamHandler) (suspended bool) {
 	r := &t.recv
-	p := &r.handlerSuspension
+	r.mu.Lock()
+	p := &r.ensureRare().handlerSuspension
 	// An obsolete tunnel ends instead of blocking, as if the peer had closed it.
 	wouldBlock := func() bool {
 		idle := r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed
@@ -67,7 +68,6 @@ func (t tunnel) WaitOrSuspend(handler SuspendableStreamHandler) (suspended bool)
 		}
 		return idle && !p.obsolete
 	}
-	r.mu.Lock()
 	p.waitingForPeerData = true
 	p.wasIdle = false
 	p.suspendRequested = false
@@ -101,7 +101,7 @@ func (t tunnel) WaitOrSuspend(handler SuspendableStreamHandler) (suspended bool)
 func (t tunnel) SetIdleTimeout(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	t.recv.handlerSuspension.idleTimeout = after
+	t.recv.ensureRare().handlerSuspension.idleTimeout = after
 }
 
 // A TunnelOwner knows whether a tunnel can still serve its peer.
@@ -113,7 +113,7 @@ func (t tunnel) SetOwner(owner TunnelOwner) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
 	t.userData = owner
-	t.recv.handlerSuspension.hasOwner = true
+	t.recv.ensureRare().handlerSuspension.hasOwner = true
 }
 
 // CloseObsoleteTunnels ends the current or next wait in WaitOrSuspend of each
@@ -125,13 +125,15 @@ func (c *Conn) CloseObsoleteTunnels() {
 	c.mu.Unlock()
 	for _, s := range list {
 		r := &s.recv
-		p := &r.handlerSuspension
 		r.mu.Lock()
-		hasOwner := p.hasOwner
+		hasOwner := r.readRare().handlerSuspension.hasOwner
 		r.mu.Unlock()
-		obsolete := hasOwner && s.userData.(TunnelOwner).IsObsolete()
+		if !hasOwner {
+			continue
+		}
+		obsolete := s.userData.(TunnelOwner).IsObsolete()
 		r.mu.Lock()
-		p.obsolete = obsolete
+		r.rare.handlerSuspension.obsolete = obsolete
 		r.mu.Unlock()
 		if obsolete {
 			s.wakeReader()
@@ -162,7 +164,11 @@ func (c *Conn) SuspendIdle() (suspended, resumed int, nextTimeout time.Duration)
 	for _, s := range list {
 		r := &s.recv
 		r.mu.Lock()
-		p := &r.handlerSuspension
+		if r.rare == nil { // the handler has never waited
+			r.mu.Unlock()
+			continue
+		}
+		p := &r.rare.handlerSuspension
 		if p.waitingForPeerData && !p.wasIdle {
 			p.idleSinceNanos = now
 		}
@@ -210,8 +216,9 @@ func (s *Stream) wakeReader() {
 func (s *Stream) resume() {
 	r := &s.recv
 	r.mu.Lock()
-	f := r.handlerSuspension.resumeHandler
-	r.handlerSuspension.resumeHandler = nil
+	p := &r.rare.handlerSuspension // allocated by WaitOrSuspend
+	f := p.resumeHandler
+	p.resumeHandler = nil
 	r.isHandlerSuspended.Store(false)
 	r.mu.Unlock()
 	if f != nil {
@@ -228,6 +235,10 @@ func (s *Stream) markHandlerGoroutineDone() (last bool) {
 	r := &s.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.handlerSuspension.handlerReturnCount++
-	return r.handlerSuspension.handlerReturnCount > r.handlerSuspension.suspendCount
+	if r.rare == nil { // never suspended
+		return true
+	}
+	p := &r.rare.handlerSuspension
+	p.handlerReturnCount++
+	return p.handlerReturnCount > p.suspendCount
 }

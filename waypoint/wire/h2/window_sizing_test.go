@@ -181,11 +181,10 @@ func TestRTTIncreaseDetection(t *testing.T) {
 	}
 }
 
-// TestStreamFitsIn512Bytes fails if the Stream struct grows beyond 512 bytes.
-// One more byte would cost much more memory per stream: Go's allocator would
-// round the size up to 576 bytes, and would also add an allocation header.
-func TestStreamFitsIn512Bytes(t *testing.T) {
-	if n := unsafe.Sizeof(Stream{}); n > 512 {
-		t.Errorf("Sizeof(Stream) = %d, want at most 512", n)
+// TestStreamFitsIn384Bytes fails if the Stream struct grows beyond 384 bytes.
+// With one more byte, Go's allocator would round the size up to 416 bytes.
+func TestStreamFitsIn384Bytes(t *testing.T) {
+	if n := unsafe.Sizeof(Stream{}); n > 384 {
+		t.Errorf("Sizeof(Stream) = %d, want at most 384", n)
 	}
 }
