@@ -22,6 +22,7 @@ type Machine struct {
 	Kernel            string    `json:"kernel"`
 	CgroupVersion     int       `json:"cgroup"` // of the memory controller
 	GoVersion         string    `json:"go"`
+	Commit            string    `json:"commit,omitempty"` // of gowaypoint; empty if it is unknown
 	EnvoyVersion      string    `json:"envoy"`
 	HAProxyVersion    string    `json:"haproxy,omitempty"`
 	// LoadAverage is the one-minute load average at the start of the run, as a
