@@ -184,6 +184,12 @@ func TestDenyHoldsBehindStripPrefix(t *testing.T) {
 	}{
 		{`action: DENY, rules: [{to: [{operation: {paths: ["/api/admin/{*}"]}}]}]`, "/api//ADMIN/a", 403},
 		{`action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]`, "/api/admin", 403},
+		{`action: DENY, rules: [{to: [{operation: {paths: [/api/admin]}}]}]`, "/api/../admin", 403},
+		{`action: DENY, rules: [{to: [{operation: {paths: [/api/admin]}}]}]`, "/api/%2e%2e/admin", 403},
+		{`action: DENY, rules: [{to: [{operation: {paths: [/api/admin]}}]}]`, "/api/..%2Fadmin", 403},
+		{`action: DENY, rules: [{to: [{operation: {paths: [/api/admin]}}]}]`, "/api/a%2Fb", 404},
+		{`action: DENY, rules: [{to: [{operation: {paths: [/api/*], notPaths: [/api/files/*]}}]}]`, "/api/files/a%20b%2Fc", 404},
+		{`rules: [{to: [{operation: {notPaths: [/api/admin]}}]}]`, "/api/%2e%2e/admin", 403},
 		{`action: DENY, rules: [{to: [{operation: {notPaths: [/health]}}]}]`, "/api/health", 403},
 		{`action: DENY, rules: [{to: [{operation: {paths: [/api/*], notPaths: [/api/cart]}}]}]`, "/api/cart", 404},
 		{`rules: [{to: [{operation: {notPaths: [/api/admin]}}]}]`, "/api/admin", 403},
