@@ -204,3 +204,21 @@ func TestDenyHoldsBehindStripPrefix(t *testing.T) {
 		}
 	}
 }
+
+func TestServersThatSharePoliciesEachReportOnce(t *testing.T) {
+	chain := testutil.Must(quietLoader.Parse(cartPolicy("p", `action: DENY, rules: [{to: [{operation: {ports: ["81"]}}]}]`)))
+	var logs [2]strings.Builder
+	var servers []http.Handler
+	for i := range logs {
+		o := httpauthz.Options{Log: slog.New(slog.NewTextHandler(&logs[i], &slog.HandlerOptions{Level: slog.LevelWarn}))}
+		servers = append(servers, o.Middleware(http.NotFoundHandler(), chain))
+	}
+	for i := range 6 {
+		servers[i%2].ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil))
+	}
+	for i := range logs {
+		if got := logs[i].String(); strings.Count(got, "Options.Port") != 1 {
+			t.Errorf("server %d logs %q, want one line about Options.Port", i, got)
+		}
+	}
+}

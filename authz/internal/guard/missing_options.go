@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"sync/atomic"
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/memo"
@@ -24,7 +25,8 @@ func adviceFor(fact authz.Facts) string {
 }
 
 // MissingFacts returns the facts that a server with the given options cannot supply.
-func MissingFacts(port uint16, serviceIP netip.Addr, hasClaims bool, trustedProxies []netip.Prefix) (missing authz.Facts) {
+func MissingFacts(port uint16, serviceIP netip.Addr, hasClaims bool, trustedProxies []netip.Prefix) authz.Facts {
+	var missing authz.Facts
 	if port == 0 {
 		missing |= authz.FactServicePort
 	}
@@ -40,26 +42,54 @@ func MissingFacts(port uint16, serviceIP netip.Addr, hasClaims bool, trustedProx
 	return missing
 }
 
-// ReportMissingOptions logs each of the missing facts that the policies of chain test, once
-// for each load. If log is nil, it uses [slog.Default].
-func ReportMissingOptions(ctx context.Context, log *slog.Logger, chain authz.Chain, missing authz.Facts) {
+// A Source provides the currently active policies.
+type Source interface {
+	Current() authz.Chain
+}
+
+// Policies provides the policies of one middleware or interceptor, and logs the options
+// that they need, once for each load. It is safe for concurrent use.
+type Policies struct {
+	source  Source
+	log     *slog.Logger
+	missing authz.Facts
+	checked atomic.Pointer[authz.PolicySet] // the first set of the latest load
+}
+
+// NewPolicies returns the policies of source for a server that cannot supply the missing
+// facts. A nil source has no policies. If log is nil, [slog.Default] is used.
+func NewPolicies(source Source, log *slog.Logger, missing authz.Facts) *Policies {
+	p := &Policies{source: source, log: log, missing: missing}
+	p.Current(context.Background())
+	return p
+}
+
+// Current returns the active policies.
+func (p *Policies) Current(ctx context.Context) authz.Chain {
+	if p.source == nil {
+		return nil
+	}
+	chain := p.source.Current()
 	var needed authz.Facts
 	var first *authz.PolicySet
 	for _, stage := range chain {
-		needed |= missing & (stage.Enforced.Facts() | stage.Shadow.Facts())
+		needed |= p.missing & (stage.Enforced.Facts() | stage.Shadow.Facts())
 		first = cmp.Or(first, stage.Enforced, stage.Shadow)
 	}
-	if needed == 0 {
-		return
+	if needed != 0 && p.checked.Load() != first {
+		p.checked.Store(first)
+		p.report(ctx, first, needed)
 	}
+	return chain
+}
+
+// report logs the option for each of the needed facts, unless the log already has them
+// for the load that set belongs to.
+func (p *Policies) report(ctx context.Context, set *authz.PolicySet, needed authz.Facts) {
 	// The mark is kept with the policies, because some routers create their middleware for
 	// each request, and a gRPC server has two interceptors.
-	log = cmp.Or(log, slog.Default())
-	marks := memo.Of(first)
-	if last, _ := marks.Load(needed); last == log {
-		return
-	}
-	if last, _ := marks.Swap(needed, log); last == log {
+	log := cmp.Or(p.log, slog.Default())
+	if last, _ := memo.Of(set).Swap(needed, log); last == log {
 		return
 	}
 	for fact := range needed.All() {
