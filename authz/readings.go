@@ -233,13 +233,3 @@ func (e *requestEvaluator) decision(position int) *Decision {
 	}
 	return &d
 }
-
-func testsPathOrHost(c Clause) bool {
-	switch c := c.(type) {
-	case *Path, *URITemplate:
-		return true
-	case *Header:
-		return c.isHost || c.Name == ":path"
-	}
-	return false
-}

@@ -173,12 +173,21 @@ func (e *requestEvaluator) explainLeafClause(c Clause, negated bool) []Reason {
 	if negated {
 		x.Wanted = "not " + x.Wanted
 	}
-	isForReading := e.scope == oneReading && testsPathOrHost(c)
-	if !isForReading && e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
+	if e.isAmbiguous(c) {
 		x.Got += " (ambiguous)"
 	}
 	if claim, ok := c.(*MetadataIs); ok && e.lacksTokenFor(claim) && !e.isUnknownClaim(claim) {
 		x.Got += " (no token)"
 	}
 	return []Reason{x}
+}
+
+// isAmbiguous reports whether the result of c depends on how the request as it was sent
+// is interpreted. Readings do not count, because a decision names the one that matters.
+func (e *requestEvaluator) isAmbiguous(c Clause) bool {
+	scope := e.scope
+	e.scope = noReadings
+	differs := e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch)
+	e.scope = scope
+	return differs
 }

@@ -222,3 +222,22 @@ func TestServersThatSharePoliciesEachReportOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestReasonMentionsOnlyReadingThatDecides(t *testing.T) {
+	for spec, want := range map[string]string{
+		`action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: [/cart]}}]}]`: `a backend may read the path as "/cart": CUSTOM`,
+		`rules: [{to: [{operation: {paths: [/cart]}}]}]`:                                        `path is "/cart/", expected "/cart"`,
+		`rules: [{to: [{operation: {hosts: [cart]}}]}]`:                                         `host is "cart:80", expected "cart"`,
+	} {
+		var reason string
+		o := httpauthz.Options{
+			Log:        slog.New(slog.DiscardHandler),
+			OnDecision: func(_ *http.Request, d httpauthz.Decision) { reason = d.Reason },
+		}
+		handler := o.Middleware(http.NotFoundHandler(), testutil.Must(quietLoader.Parse(cartPolicy("p", spec))))
+		handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://cart:80/cart/", nil))
+		if !strings.Contains(reason, want) {
+			t.Errorf("%s: reason = %q, want it to contain %q", spec, reason, want)
+		}
+	}
+}
