@@ -15,6 +15,7 @@ type Facts uint16
 // These are the facts about a request.
 const (
 	FactMethod Facts = 1 << iota
+	FactScheme
 	FactHost
 	FactPath
 	FactHeaders
@@ -44,6 +45,7 @@ func (f Facts) All() iter.Seq[Facts] {
 func (f Facts) advice() string {
 	return map[Facts]string{
 		FactMethod:      "the method is unknown: set Request.Method",
+		FactScheme:      "the scheme is unknown: set Request.Scheme",
 		FactHost:        "the host is unknown: set Request.Authority",
 		FactPath:        "the path is unknown: set Request.Path",
 		FactHeaders:     "the headers are unknown: call Request.SetHeaders, with nil if there are none",
@@ -72,8 +74,8 @@ type Mesh struct {
 }
 
 // UseMesh prepares the chain for a program that has no proxy in front of it. The method,
-// host, path, headers, identity and claims are then unknown unless a [Request] sets them.
-// Without UseMesh, they are absent, as in a request that a proxy has parsed.
+// scheme, host, path, headers, identity and claims are then unknown unless a [Request] sets
+// them. Without UseMesh, they are absent, as in a request that a proxy has parsed.
 //
 // Call UseMesh before the chain is first used. Chains from package policyfile already have
 // this setting.
@@ -162,7 +164,7 @@ func factOfHeader(name string) Facts {
 	case ":path":
 		return FactPath
 	case ":scheme":
-		return 0
+		return FactScheme
 	}
 	return FactHeaders
 }
@@ -199,6 +201,8 @@ func (e *requestEvaluator) isUnknown(fact Facts) bool {
 	switch fact {
 	case FactMethod:
 		return needsHTTPFacts && r.Method == ""
+	case FactScheme:
+		return needsHTTPFacts && r.Scheme == ""
 	case FactHost:
 		return needsHTTPFacts && r.Authority == ""
 	case FactPath:

@@ -124,6 +124,7 @@ func TestDecideDeniesWhatRequestDoesNotSay(t *testing.T) {
 		`to: [{operation: {paths: [/admin]}}]`:                        "set Request.Path",
 		`to: [{operation: {hosts: [admin.example]}}]`:                 "set Request.Authority",
 		`to: [{operation: {ports: ["81"]}}]`:                          "set Request.Destination",
+		`when: [{key: "request.headers[:scheme]", values: [http]}]`:   "set Request.Scheme",
 		`from: [{source: {namespaces: [dev]}}]`:                       "call Request.SetIdentity",
 		`from: [{source: {ipBlocks: [192.0.2.0/24]}}]`:                "set Request.SourceIP",
 		`from: [{source: {requestPrincipals: [a/guest]}}]`:            "call Request.SetClaims",
@@ -137,7 +138,7 @@ func TestDecideDeniesWhatRequestDoesNotSay(t *testing.T) {
 				t.Errorf("%s: an empty request gives\n%swant a denial and %q", rule, x, advice)
 			}
 			r := &authz.Request{
-				HTTP: true, Method: "GET", Path: "/", Authority: "cart",
+				HTTP: true, Method: "GET", Scheme: "https", Path: "/", Authority: "cart",
 				SourceIP: netip.MustParseAddr("10.0.0.1"), Destination: netip.MustParseAddrPort("10.96.0.1:80"),
 			}
 			r.SetHeaders(nil)
