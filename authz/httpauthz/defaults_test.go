@@ -54,9 +54,10 @@ func TestDefaultsOpenNothing(t *testing.T) {
 				t.Log(err)
 				return
 			}
-			handler := http.StripPrefix(c.strip, httpauthz.Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			application := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 				t.Error("the request was served")
-			}), chain))
+			})
+			handler := http.StripPrefix(c.strip, httpauthz.Middleware(application, chain))
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if id, _ := url.Parse(c.client); c.client != "" {
 					r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{URIs: []*url.URL{id}}}}}
@@ -134,7 +135,8 @@ func TestDecideDeniesWhatRequestDoesNotSay(t *testing.T) {
 		for _, fillers := range []int{0, 10} {
 			rules := strings.Repeat("{"+rule+"}, ", 1+fillers)
 			chain := testutil.Must(quietLoader.Parse(cartPolicy("p", "action: DENY, rules: ["+rules+"]")))
-			if x := chain.Explain(&authz.Request{HTTP: true}); x.Verdict.Allowed || !strings.Contains(x.String(), advice) {
+			x := chain.Explain(&authz.Request{HTTP: true})
+			if x.Verdict.Allowed || !strings.Contains(x.String(), advice) {
 				t.Errorf("%s: an empty request gives\n%swant a denial and %q", rule, x, advice)
 			}
 			r := &authz.Request{
@@ -211,8 +213,8 @@ func TestServersThatSharePoliciesEachReportOnce(t *testing.T) {
 	var logs [2]strings.Builder
 	var servers []http.Handler
 	for i := range logs {
-		o := httpauthz.Options{Log: slog.New(slog.NewTextHandler(&logs[i], &slog.HandlerOptions{Level: slog.LevelWarn}))}
-		servers = append(servers, o.Middleware(http.NotFoundHandler(), chain))
+		log := slog.New(slog.NewTextHandler(&logs[i], &slog.HandlerOptions{Level: slog.LevelWarn}))
+		servers = append(servers, httpauthz.Options{Log: log}.Middleware(http.NotFoundHandler(), chain))
 	}
 	for i := range 6 {
 		servers[i%2].ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", nil))
