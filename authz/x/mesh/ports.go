@@ -53,5 +53,6 @@ var otherProtocols = map[string]uint16{
 func IsLikelyTCP(number uint16, declared string) bool {
 	// A name such as "postgres-exporter" is not that of the protocol.
 	_, isNamed := otherProtocols[strings.ToLower(declared)]
-	return isNamed || slices.Contains(neverSniffedPorts, number) || slices.Contains(slices.Collect(maps.Values(otherProtocols)), number)
+	wellKnownPorts := slices.AppendSeq(slices.Clone(neverSniffedPorts), maps.Values(otherProtocols))
+	return isNamed || slices.Contains(wellKnownPorts, number)
 }

@@ -129,7 +129,9 @@ func (u *Uncompared) addDestinationEdits(e *edit, t *task) {
 	}
 	for _, port := range RedeclaredPorts(t.destination.Object, e.before.Set, e.after.Set) {
 		subject := fmt.Sprintf("port %d of %s", port, name)
-		isHTTP := slices.ContainsFunc(e.after.Ports(t.destination.Object), func(p istio.Port) bool { return p.Number == port && p.HTTP })
+		isHTTP := slices.ContainsFunc(e.after.Ports(t.destination.Object), func(p istio.Port) bool {
+			return p.Number == port && p.HTTP
+		})
 		u.add(subject, subject+" changes between TCP and HTTP, and connections that do not use HTTP were not compared: they usually fail on an HTTP port",
 			strconv.FormatBool(isHTTP))
 	}

@@ -64,7 +64,9 @@ var (
 	helm4          = helm3.serverSide("Helm 4")
 	argoServerSide = argoCD.serverSide("Argo CD with server-side apply")
 
-	allTools = []deployTool{helm3, helm4, argoCD, argoServerSide, flux, plainKubectl, kubectlServerSide, otherServerSide}
+	allTools = []deployTool{
+		helm3, helm4, argoCD, argoServerSide, flux, plainKubectl, kubectlServerSide, otherServerSide,
+	}
 )
 
 func (d deployTool) serverSide(name string) deployTool {
