@@ -54,7 +54,8 @@ func (t *totalsAcrossReplicas) snapshot() *admin.TopResponse {
 func openConnections(sample *admin.TopResponse) *admin.TopResponse {
 	open := &admin.TopResponse{}
 	for _, c := range sample.Connections {
-		open.Connections = append(open.Connections, metrics.ConnectionCounts{ConnectionKey: c.ConnectionKey, Open: c.Open})
+		counts := metrics.ConnectionCounts{ConnectionKey: c.ConnectionKey, Open: c.Open}
+		open.Connections = append(open.Connections, counts)
 	}
 	return open
 }
