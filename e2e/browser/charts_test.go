@@ -190,7 +190,9 @@ func largeMeshResponses(t *testing.T, polls int) map[string]string {
 }
 
 func TestChartsAndServiceMapHandleManyServices(t *testing.T) {
-	address := stubGrowingResponses(t, startDemo(t), func(polls int) map[string]string { return largeMeshResponses(t, polls) })
+	address := stubGrowingResponses(t, startDemo(t), func(polls int) map[string]string {
+		return largeMeshResponses(t, polls)
+	})
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(address))
 	waitForText(ctx, t, "#map-note", "of 3300 connections")
@@ -234,7 +236,8 @@ func TestRequestRatesAreCorrectAfterRestart(t *testing.T) {
 			routes: [{service: "a", port: 80, route: "r", requests: n, errors: 0, denied: 0}],
 		});
 		const samples = [];
-		window.rates = [top(0, 100, 5000), top(0, 102, 5020), top(103, 105, 8), top(103, 107, 28), top(103, 125, 900)].map(sample => {
+		const all = [top(0, 100, 5000), top(0, 102, 5020), top(103, 105, 8), top(103, 107, 28), top(103, 125, 900)];
+		window.rates = all.map(sample => {
 			const interval = model.addSample(samples, sample);
 			return interval.hasRates ? model.trafficByService(interval).get("a").requests / interval.seconds : "none";
 		}).join(" ");
