@@ -47,11 +47,11 @@ func listedClients(r *securityv1beta1.Rule, exempted bool) (sources []clientName
 }
 
 // isAboutGateways reports whether r is an ALLOW rule that admits only gateways, or a
-// DENY rule that exempts a waypoint. The latter is how Istio's documentation makes a
-// waypoint mandatory.
+// DENY rule that exempts a waypoint and singles out no clients. The latter is how
+// Istio's documentation makes a waypoint mandatory.
 func (an *analyzer) isAboutGateways(r *securityv1beta1.Rule) bool {
 	holds := an.listsOnlyGateways
-	if an.isDenyPolicy() {
+	if an.isDenyPolicy() && !singlesOutClients(r) {
 		holds = an.listsWaypoint
 	} else if !an.isAllowPolicy() {
 		return false
@@ -59,6 +59,17 @@ func (an *analyzer) isAboutGateways(r *securityv1beta1.Rule) bool {
 	sources, conditions := listedClients(r, an.isDenyPolicy())
 	holdsForAllSources := len(sources) > 0 && all(sources, holds)
 	return holdsForAllSources || slices.ContainsFunc(conditions, holds)
+}
+
+// singlesOutClients reports whether r applies only to clients that it names. They can
+// evade such a DENY rule by calling through the waypoint that it exempts.
+func singlesOutClients(r *securityv1beta1.Rule) bool {
+	namesSome := func(names clientNames) bool {
+		values := slices.Concat(names.principals, names.serviceAccounts, names.namespaces)
+		return slices.ContainsFunc(values, func(v string) bool { return v != "*" })
+	}
+	sources, conditions := listedClients(r, false)
+	return slices.ContainsFunc(sources, namesSome) || slices.ContainsFunc(conditions, namesSome)
 }
 
 // listsOnlyGateways reports whether one of the fields in names has only gateways.

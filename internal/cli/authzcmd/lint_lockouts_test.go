@@ -157,6 +157,7 @@ func TestMandatoryWaypointIsNoMistake(t *testing.T) {
 		"notPrincipals: [" + waypoint + "]",
 		"notPrincipals: [" + waypoint + ", cluster.local/ns/monitoring/sa/prometheus]",
 		`notPrincipals: ["*/ns/shop/sa/waypoint"]`,
+		`principals: ["*"], notPrincipals: [` + waypoint + "]",
 		"notServiceAccounts: [waypoint]",
 	} {
 		add(lockoutMesh, podRuleYAML(source, ""), false)
@@ -169,6 +170,8 @@ func TestMandatoryWaypointIsNoMistake(t *testing.T) {
 
 	add(lockoutMesh, podRuleYAML("notNamespaces: [shop]", ""), true)
 	add(lockoutMesh, podRuleYAML("namespaces: [dev]", ""), true)
+	add(lockoutMesh, podRuleYAML("namespaces: [dev], notPrincipals: ["+waypoint+"]", ""), true)
+	add(lockoutMesh, "{from: [{source: {namespaces: [dev]}}], when: [{key: source.principal, notValues: ["+waypoint+"]}]}", true)
 	runCommandCases(t, cases)
 }
 
