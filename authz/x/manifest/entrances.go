@@ -74,8 +74,8 @@ func (r *manifestReader) recordEntrance(gateway istio.Object, spec *documentNode
 	}
 }
 
-// ExposedBy describes an Ingress or a Service type that lets clients from outside the
-// cluster call the pods of service. It returns "" if there is none.
+// ExposedBy describes an Ingress or a Service setting that lets clients from outside
+// the cluster call the pods of service. It returns "" if there is none.
 func (s *Set) ExposedBy(service istio.Object) string { return s.resources.exposedBy[service] }
 
 func (r *manifestReader) recordExposure(service istio.Object, by string) {
@@ -83,6 +83,14 @@ func (r *manifestReader) recordExposure(service istio.Object, by string) {
 		r.set.resources.exposedBy = map[istio.Object]string{}
 	}
 	r.set.resources.exposedBy[service] = by
+}
+
+func (r *manifestReader) recordServiceExposure(service istio.Object, spec *documentNode) {
+	if serviceType := spec.stringField("type"); serviceType == "LoadBalancer" || serviceType == "NodePort" {
+		r.recordExposure(service, "the "+serviceType+" "+ObjectName(service))
+	} else if len(spec.memberValue("externalIPs").elements()) > 0 {
+		r.recordExposure(service, "the externalIPs of "+ObjectName(service))
+	}
 }
 
 func (r *manifestReader) recordIngressBackends(ingress istio.Object, spec *documentNode) {

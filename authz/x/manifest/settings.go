@@ -66,6 +66,8 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 	case kind == "Ingress" && group == "networking.k8s.io":
 		r.recordIngress(owner, metadata, spec)
 		r.recordIngressBackends(owner, spec)
+	case (kind == "PodMonitor" || kind == "ServiceMonitor") && group == "monitoring.coreos.com":
+		r.recordMonitor(owner, spec)
 	case kind == "IstioRevision" && group == "sailoperator.io":
 		r.settingsOf(istio.Object{}).add("", spec)
 	case kind == "ApplicationSet" && group == "argoproj.io":
@@ -78,9 +80,8 @@ func (r *manifestReader) recordSettings(n *documentNode, kind string) {
 			r.settingsOf(owner).add(field, spec.memberValue(field))
 		}
 		r.settingsOf(owner).addAnnotations(metadata)
-		if serviceType := spec.stringField("type"); serviceType == "LoadBalancer" || serviceType == "NodePort" {
-			r.recordExposure(owner, "the "+serviceType+" "+ObjectName(owner))
-		}
+		r.recordServiceExposure(owner, spec)
+		r.recordScrapeHints(owner, metadata)
 	case kind == "ConfigMap":
 		r.recordConfigMapSettings(owner, n.memberValue("data"))
 	case kind == "IstioOperator" || kind == "Istio":

@@ -111,10 +111,8 @@ func (f *directCallerFinder) find(p *GeneratedPolicy) string {
 			return "a sidecar or gateway that logged no identity"
 		}
 	}
-	for _, w := range pods {
-		if set.PodTemplate(w).Annotations["prometheus.io/scrape"] == "true" {
-			return "Prometheus, which the annotation prometheus.io/scrape invites,"
-		}
+	if by := set.ScrapedBy(services, pods); by != "" {
+		return "Prometheus, which " + by + " invites,"
 	}
 	if f.sidecar != "" {
 		return "the sidecar of " + f.sidecar

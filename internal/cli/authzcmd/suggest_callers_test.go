@@ -16,6 +16,10 @@ func TestSuggestLocksOutNoUnseenCaller(t *testing.T) {
 	second := func(labels, spec string) string {
 		return objectYAML("v1", "Service", "peers", labels, spec+"selector: {app: cart}, ports: [{name: http, port: 80}]")
 	}
+	monitor := func(kind, spec string) string {
+		return objectYAML("monitoring.coreos.com/v1", kind, "metrics", "", spec)
+	}
+	const byApp = "selector: {matchLabels: {app: cart}}"
 	log := waypointLogLine("cart")
 	var cases []missingWaypointCase
 	for _, c := range []struct{ name, mesh, log, caller string }{
@@ -31,6 +35,19 @@ func TestSuggestLocksOutNoUnseenCaller(t *testing.T) {
 			log, "Ingress/shop/public",
 		},
 		{"load balancer", mesh + second("", "type: LoadBalancer, "), log, "LoadBalancer Service/shop/peers"},
+		{"external IP", mesh + second("", "externalIPs: [192.0.2.1], "), log, "the externalIPs of Service/shop/peers"},
+		{"PodMonitor", mesh + monitor("PodMonitor", byApp), log, "PodMonitor/shop/metrics"},
+		{"ServiceMonitor", mesh + second("app: cart", "") + monitor("ServiceMonitor", byApp), log, "ServiceMonitor/shop/metrics"},
+		{
+			"monitor of all namespaces",
+			mesh + strings.Replace(monitor("PodMonitor", byApp+", namespaceSelector: {any: true}"), "shop", "ops", 1),
+			log, "PodMonitor/ops/metrics",
+		},
+		{
+			"annotated Service",
+			mesh + strings.Replace(second("", ""), "name: peers", "name: peers, annotations: {prometheus.io/scrape: 'true'}", 1),
+			log, "Prometheus",
+		},
 		{"headless Service", mesh + second("", "clusterIP: None, "), log, "the clients of Service/shop/peers"},
 		{"Service without a waypoint", mesh + second("istio.io/use-waypoint: none", ""), log, "the clients of Service/shop/peers"},
 		{"sidecar", mesh + objectYAML("v1", "Pod", "web", "", "containers: [{name: istio-proxy}]"), log, "the sidecar of Workload/shop/web"},
@@ -60,6 +77,11 @@ func TestSuggestLocksOutNoUnseenCaller(t *testing.T) {
 		{"another waypoint", mesh, moved, "", exitError, `would deny the waypoint "shop/cart-waypoint"`},
 		{"no other client", mesh, log, "", exitOK, "name: cart-pods-as-seen"},
 		{"ztunnel's pod", mesh + objectYAML("v1", "Pod", "ztunnel", "app: ztunnel", "containers: [{name: istio-proxy}]"), log, "", exitOK, "name: cart-pods-as-seen"},
+		{"monitor of other pods", mesh + monitor("PodMonitor", "selector: {matchLabels: {app: web}}"), log, "", exitOK, "name: cart-pods-as-seen"},
+		{
+			"monitor of another namespace", mesh + monitor("PodMonitor", byApp+", namespaceSelector: {matchNames: [web]}"),
+			log, "", exitOK, "name: cart-pods-as-seen",
+		},
 		{"mesh route", mesh + httpRouteYAML("r", "kind: Service, group: '', name: cart", toCart), log, "", exitOK, "name: cart-pods-as-seen"},
 		{
 			"gateway that uses the waypoint", namespace + withLabel(service, "istio.io/ingress-use-waypoint: 'true'") + pods + route,
