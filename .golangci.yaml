@@ -83,6 +83,7 @@ linters:
           allow:
             - github.com/gowaypoint/gowaypoint/xdsclient
             - github.com/gowaypoint/gowaypoint/internal/istioname
+            - github.com/gowaypoint/gowaypoint/internal/pacing
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
@@ -96,6 +97,7 @@ linters:
             - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch
             - github.com/gowaypoint/gowaypoint/internal/configwarning
             - github.com/gowaypoint/gowaypoint/internal/istioname
+            - github.com/gowaypoint/gowaypoint/internal/pacing
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint

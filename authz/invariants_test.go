@@ -72,7 +72,8 @@ func TestChainExplainAgreesWithDecide(t *testing.T) {
 				continue
 			}
 			all, some := s.Enforced, top.Stages[i].Enforced
-			if d := c[i].Enforced.Decide(r); !reflect.DeepEqual(d, all.Decision) || !reflect.DeepEqual(d, some.Decision) {
+			d := c[i].Enforced.Decide(r)
+			if !reflect.DeepEqual(d, all.Decision) || !reflect.DeepEqual(d, some.Decision) {
 				return fmt.Sprintf("stage %d decides %+v, explained as %+v", i, d, all.Decision)
 			}
 			first := slices.IndexFunc(all.Policies, func(p PolicyExplanation) bool { return p.Matched })

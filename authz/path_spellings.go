@@ -167,7 +167,11 @@ func (t *Template) forAnySpelling() *Template {
 	if t.anySpelling != nil {
 		return t.anySpelling
 	}
-	out := &Template{text: t.text, multiSegment: t.multiSegment, literalSuffix: comparableLiteral(t.literalSuffix, true)}
+	out := &Template{
+		text:          t.text,
+		multiSegment:  t.multiSegment,
+		literalSuffix: comparableLiteral(t.literalSuffix, true),
+	}
 	isLiteral := len(t.pathPrefixTokens) == 1 && !t.multiSegment
 	for _, token := range t.pathPrefixTokens {
 		out.pathPrefixTokens = append(out.pathPrefixTokens, comparableLiteral(token, isLiteral))

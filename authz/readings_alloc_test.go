@@ -10,7 +10,9 @@ func TestOrdinaryRequestDoesNotAllocateForReadings(t *testing.T) {
 		And{hostClause(Suffix(".example.com")), &Not{hostClause(Exact("www.example.com"))}},
 	}
 	for _, fillers := range []int{0, 5000} {
-		for _, set := range []*PolicySet{setWithFillers(Deny, fillers, restricted), setWithFillers(Allow, fillers, &Not{restricted})} {
+		deny := setWithFillers(Deny, fillers, restricted)
+		allow := setWithFillers(Allow, fillers, &Not{restricted})
+		for _, set := range []*PolicySet{deny, allow} {
 			for _, r := range []*Request{
 				readingRequest("cart", "/cart/1?q=a%20b"), readingRequest("cart:8080", "/pkg.Cart/GetItem"),
 				readingRequest("cart", "/Users/Ann/"), readingRequest("www.example.com:80", "/.well-known/a@b"),

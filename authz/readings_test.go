@@ -151,7 +151,8 @@ func TestRuleMatchesOneReadingAsAWhole(t *testing.T) {
 			if d.Allowed != (c.want == nil) || (c.want != nil && *d.Reading != *c.want) {
 				t.Errorf("%s %s: allowed = %t as %+v, want a denial as %+v", c.host, c.path, d.Allowed, d.Reading, c.want)
 			}
-			if logged := setWithFillers(Log, fillers, paths, hosts, exact, query).Decide(readingRequest(c.host, c.path)); logged.Policy != d.Policy {
+			audit := setWithFillers(Log, fillers, paths, hosts, exact, query)
+			if logged := audit.Decide(readingRequest(c.host, c.path)); logged.Policy != d.Policy {
 				t.Errorf("%s %s is logged by %q, want %q", c.host, c.path, logged.Policy, d.Policy)
 			}
 		}

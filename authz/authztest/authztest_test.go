@@ -107,7 +107,9 @@ func TestMiddlewareLacksWhatServerLacks(t *testing.T) {
 		denyPort     = `action: DENY, rules: [{to: [{operation: {ports: ["81"]}}]}]`
 		requireToken = `action: DENY, rules: [{from: [{source: {notRequestPrincipals: ["*"]}}]}]`
 	)
-	verifiesTokens := httpauthz.Options{Claims: func(*http.Request) (map[string]any, error) { return nil, errors.ErrUnsupported }}
+	verifiesTokens := httpauthz.Options{
+		Claims: func(*http.Request) (map[string]any, error) { return nil, errors.ErrUnsupported },
+	}
 	for _, c := range []struct {
 		name, policy, testCase string
 		options                httpauthz.Options

@@ -37,7 +37,10 @@ func TestMissingOptionDeniesAndIsReportedOnce(t *testing.T) {
 		for want, o := range map[codes.Code]grpcauthz.Options{codes.PermissionDenied: {}, codes.OK: c.complete} {
 			var log testutil.Buffer
 			o.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-			s := grpc.NewServer(grpc.UnaryInterceptor(o.UnaryServerInterceptor(policies)), grpc.StreamInterceptor(o.StreamServerInterceptor(policies)))
+			s := grpc.NewServer(
+				grpc.UnaryInterceptor(o.UnaryServerInterceptor(policies)),
+				grpc.StreamInterceptor(o.StreamServerInterceptor(policies)),
+			)
 			atStart := log.String()
 			healthpb.RegisterHealthServer(s, health.NewServer())
 			listener := testutil.Must(net.Listen("tcp", "127.0.0.1:0"))

@@ -51,8 +51,8 @@ func awaitPoller() {
 	if err != nil {
 		return
 	}
-	defer r.Close()
-	defer w.Close()
+	defer func() { _ = r.Close() }()
+	defer func() { _ = w.Close() }()
 	conn, err := r.SyscallConn()
 	if err != nil {
 		return

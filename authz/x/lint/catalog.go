@@ -50,7 +50,8 @@ func AllRuleDefinitions() []RuleDefinition {
 		{findingid.PathNotNormal, Error, "a path can never match because normalization changes request paths first"},
 		{findingid.PathRegex, Error, "a path looks like a regular expression, which policies do not support"},
 		{findingid.MiddleWildcard, Error, "a * in the middle of a value is a literal character, not a wildcard"},
-		{findingid.PathBypass, Warning, "on Envoy, a client can bypass a DENY rule, or notPaths in an ALLOW rule, with another form of the path, such as //admin"},
+		{findingid.PathBypass, Warning, "on Envoy, a client can bypass a DENY rule, or notPaths in an ALLOW rule, " +
+			"with another form of the path, such as //admin"},
 		{findingid.PathPrefix, Info, "a path prefix does not end with a slash, so /api* also matches /api-internal"},
 		{findingid.HostPort, Warning, "a host is listed without a port, so it does not match a Host header that includes one"},
 		{findingid.HostForm, Error, "a host contains a URL scheme or a path, so it never matches"},

@@ -51,7 +51,8 @@ func tomcat(t *testing.T, dir, addr string) []string {
 		<Engine name="e" defaultHost="h"><Host name="h"><Context path="" docBase="`+dir+`/root"/></Host></Engine>
 		</Service></Server>`)
 	testutil.WriteFile(t, filepath.Join(dir, "root/WEB-INF/web.xml"), `<web-app metadata-complete="true">
-		<servlet><servlet-name>files</servlet-name><servlet-class>org.apache.catalina.servlets.DefaultServlet</servlet-class></servlet>
+		<servlet><servlet-name>files</servlet-name>
+			<servlet-class>org.apache.catalina.servlets.DefaultServlet</servlet-class></servlet>
 		<servlet-mapping><servlet-name>files</servlet-name><url-pattern>/</url-pattern></servlet-mapping>
 		</web-app>`)
 	jars := *installed + "/usr/share/java/tomcat10-"
@@ -123,7 +124,8 @@ func TestNoSpellingReachesDeniedHandler(t *testing.T) {
 			defer demo.Stop()
 			get := func(service, path string) string {
 				request := testutil.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+service+".shop"+path, http.NoBody))
-				response := testutil.Must(demo.Send(request, false))
+				response, err := demo.Send(request, false)
+				testutil.NoError(t, err)
 				defer func() { _ = response.Body.Close() }()
 				return string(testutil.Must(io.ReadAll(response.Body)))
 			}

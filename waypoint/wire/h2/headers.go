@@ -352,7 +352,8 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		v.nextUnreadHeaders = head
 		v.headersEndStream = b.endStream
 	default:
-		v.ensureRare().queuedHeads = append(queued, queuedHeaderBlock{head, b.endStream})
+		rare := v.ensureRare()
+		rare.queuedHeads = append(rare.queuedHeads, queuedHeaderBlock{head, b.endStream})
 	}
 	v.mu.Unlock()
 	c.controlFrameLimiter.refill(quotaPerDataFrame)
