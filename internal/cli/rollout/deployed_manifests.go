@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -100,6 +101,9 @@ func (o *kubeObject) helmRelease() string {
 	return cmp.Or(o.Metadata.Annotations[helmNamespaceAnnotation], o.namespace()) + "/" + name
 }
 
+// documentSeparator matches the start of a YAML document.
+var documentSeparator = regexp.MustCompile(`(?m)^---(\s|$)`)
+
 // readHelmRelease returns the objects in the deployed revision of a Helm release,
 // whose name has the form NAMESPACE/NAME. Helm keeps each revision in a Secret.
 func readHelmRelease(ctx context.Context, k kubectl.Command, release string) (objects []jsonObject, err error) {
@@ -121,10 +125,9 @@ func readHelmRelease(ctx context.Context, k kubectl.Command, release string) (ob
 	if err := json.NewDecoder(record).Decode(&revision); err != nil {
 		return nil, err
 	}
-	// Helm writes this separator before each object.
-	for document := range strings.SplitSeq("\n"+revision.Manifest, "\n---\n# Source: ") {
+	for _, document := range documentSeparator.Split(revision.Manifest, -1) {
 		var o jsonObject
-		if yaml.Unmarshal([]byte("# "+document), &o) != nil { // the error could quote a Secret
+		if yaml.Unmarshal([]byte(document), &o) != nil { // the error could quote a Secret
 			return nil, fmt.Errorf("the manifest of release %s is not valid YAML", release)
 		}
 		objects = append(objects, o)

@@ -62,3 +62,22 @@ items: [{kind: Service}]
 		}
 	}
 }
+
+// TestReadPostRenderedRelease has a manifest as Flux and "helm --post-renderer" store it,
+// without the comments of Helm.
+func TestReadPostRenderedRelease(t *testing.T) {
+	for _, manifest := range []string{
+		"kind: ConfigMap\ndata:\n  nested: |\n    ---\n    kind: Nested\n---\nkind: Service\n",
+		"---\r\nkind: ConfigMap\r\n--- # the label\r\nkind: Service\r\nkind: Service\r\n---",
+	} {
+		objects, err := readHelmRelease(t.Context(), releaseSecrets(t, manifest), "shop/app")
+		testutil.NoError(t, err)
+		var kinds []string
+		for _, o := range objects {
+			kinds = append(kinds, strings.Fields(stringAt(o, "kind"))...)
+		}
+		if want := []string{"ConfigMap", "Service"}; !slices.Equal(kinds, want) {
+			t.Errorf("got the kinds %q from %q, want %q", kinds, manifest, want)
+		}
+	}
+}
