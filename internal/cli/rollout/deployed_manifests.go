@@ -32,6 +32,10 @@ func (sn *Snapshot) manifestWaypoints(o *kubeObject) ([]string, error) {
 	if o.helmRelease() != "" && !o.isAppliedServerSide() {
 		// Helm 3 does not come to own a label that is set already.
 		objects, err := sn.readRelease(o.helmRelease())
+		// By default, Flux stores a release beside its HelmRelease, wherever it installs it.
+		if namespace := o.Metadata.Labels["helm.toolkit.fluxcd.io/namespace"]; err != nil && namespace != "" {
+			objects, err = sn.readRelease(namespace + "/" + o.Metadata.Annotations[helmReleaseAnnotation])
+		}
 		i := slices.IndexFunc(objects, func(m jsonObject) bool {
 			namespace := cmp.Or(stringAt(m, "metadata", "namespace"), o.namespace())
 			return m["kind"] == o.Kind && stringAt(m, "metadata", "name") == o.Metadata.Name && namespace == o.namespace()

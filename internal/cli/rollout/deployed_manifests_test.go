@@ -81,3 +81,29 @@ func TestReadPostRenderedRelease(t *testing.T) {
 		}
 	}
 }
+
+func TestReleaseOfFluxIsFoundInEitherNamespace(t *testing.T) {
+	service := jsonObject{"kind": "Service", "metadata": jsonObject{
+		"name":      "cart",
+		"namespace": "shop",
+		"labels": jsonObject{
+			useWaypointLabel:                   "own",
+			"helm.toolkit.fluxcd.io/name":      "app",
+			"helm.toolkit.fluxcd.io/namespace": "flux-system",
+		},
+		"annotations": jsonObject{helmReleaseAnnotation: "shop-app", helmNamespaceAnnotation: "shop"},
+	}}
+	live := objectSet{"Service shop/cart": service}.object("Service shop/cart")
+	for _, stored := range []string{"shop/shop-app", "flux-system/shop-app"} {
+		sn := &Snapshot{readRelease: func(release string) ([]jsonObject, error) {
+			if release != stored {
+				return nil, errNoPermission
+			}
+			return []jsonObject{service}, nil
+		}}
+		got, err := sn.manifestWaypoints(live)
+		if want := []string{"shop/own"}; err != nil || !slices.Equal(got, want) {
+			t.Errorf("with the release %s, got %q and the error %v, want %q", stored, got, err, want)
+		}
+	}
+}
