@@ -20,10 +20,7 @@ This page contains the ` + "`--help`" + ` text of every command. To set up shell
 
 ## Conventions
 
-- Without ` + "`-n`" + `, a command that reads a cluster uses the namespace of the kubeconfig context, and prints it. If
-  the namespace ` + "`default`" + ` has the waypoint or the service account's pods, it uses that one and warns.
-  If that namespace and the context's both have it, or a lookup fails,
-  a command that changes something exits with 2 instead.
+- Without ` + "`-n`" + `, a command that reads a cluster uses the namespace of the kubeconfig context, and prints it.
   Commands that read only files never use the kubeconfig.
 - Name a waypoint (` + "`GATEWAY`) as `NAME`, `deploy/NAME` or `NAMESPACE/NAME`" + `.
 - ` + "`waypoint --help` omits `proxy`, `request` and `wait`" + `, which run inside the waypoint's pod.
