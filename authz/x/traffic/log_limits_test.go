@@ -20,3 +20,13 @@ func TestLogLimitsAreNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestLineAtTheLimitIsRead(t *testing.T) {
+	for _, ending := range []string{"", "\n", "\r\n"} {
+		r := testutil.Must(traffic.NewLogReader(traffic.LogReaderOptions{}))
+		log := istioLogLine + "\n" + strings.Repeat("x", 1<<20) + ending
+		if err := r.Read("log", strings.NewReader(log), func(*traffic.LogEntry) {}); err != nil {
+			t.Errorf("with the line ending %q: %v", ending, err)
+		}
+	}
+}
