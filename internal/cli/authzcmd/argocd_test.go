@@ -69,11 +69,22 @@ func TestMeshConfigInArgoCDValues(t *testing.T) {
 		return filesFromManifests(sidecarMesh(), policyYAML("deny", cartSelector+denyAdminSpec),
 			objectYAML("argoproj.io/v1alpha1", "Application", "mesh", "", spec))
 	}
+	normalization := func(mode string) string {
+		return "parameters: [{name: meshConfig.pathNormalization.normalization, value: " + mode + "}]"
+	}
 	runCommandCases(t, []commandCase{
 		{"values", with("source: {chart: istiod, " + values + "}"), check, exitDenied, "DENY"},
 		{"sources", with("sources: [{chart: base}, {chart: istiod, " + values + "}]"), check, exitDenied, "DENY"},
 		{"valuesObject in sources", with("sources: [{chart: istiod, helm: {valuesObject: {" + merging + "}}}]"), check, exitDenied, "DENY"},
 		{"valuesObject takes precedence", with("source: {chart: istiod, helm: {valuesObject: {a: b}, values: '" + merging + "'}}"), check, exitOK, "ALLOW"},
+		{"parameters", with("source: {chart: istiod, helm: {" + normalization("MERGE_SLASHES") + "}}"), check, exitDenied, "DENY"},
+		{"parameters take precedence", with("source: {chart: istiod, helm: {" + normalization("BASE") + ", values: '" + merging + "'}}"),
+			check, exitOK, "ALLOW"},
+		{"identities in parameters", filesFromManifests(sidecarMesh(),
+			policyYAML("deny", cartSelector+", action: DENY, rules: [{from: [{source: {principals: [old.org/ns/web/sa/front]}}]}]"),
+			objectYAML("argoproj.io/v1alpha1", "Application", "mesh", "", "source: {chart: istiod, helm: {parameters: ["+
+				"{name: meshConfig.trustDomain, value: new.org}, {name: 'meshConfig.trustDomainAliases[0]', value: old.org}]}}")),
+			check, exitDenied, "DENY"},
 		{"another chart", with("sources: [{chart: istiod}, {chart: ztunnel, " + values + "}]"), check, exitOK, "ALLOW"},
 	})
 }
