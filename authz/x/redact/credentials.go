@@ -15,6 +15,8 @@ import (
 // IsCredentialName reports whether a parameter, header or setting with this name
 // usually holds a credential.
 func IsCredentialName(name string) bool {
+	name = strings.TrimRight(name, "[]") // as in user[api_key] and key[]
+	lastWord := name[lastWordIndex(name):]
 	name = strings.ToLower(name)
 	for _, word := range [...]string{
 		"token", "secret", "passw", "passphrase", "signature", "credential", "authorization", "session", "cookie",
@@ -24,12 +26,33 @@ func IsCredentialName(name string) bool {
 			return true
 		}
 	}
-	lastWord := name[strings.LastIndexAny(name, "-_.")+1:]
-	switch lastWord {
-	case "auth", "hmac", "jwt", "otp", "pass", "pwd", "sid", "sig", "ticket", "verifier", "phpsessid", "samlresponse":
+	switch strings.ToLower(lastWord) {
+	case "auth", "bearer", "hmac", "jwt", "otp", "pass", "pw", "pwd", "sid", "sig", "ticket", "verifier":
 		return true
 	}
-	return strings.HasSuffix(name, "key") || name == "code"
+	if kind, ok := strings.CutSuffix(name, "code"); ok {
+		// Most codes, such as a country's, are public.
+		switch strings.TrimRight(kind, "-_.") {
+		case "", "access", "auth", "device", "oauth", "otp", "pass", "reset", "verification":
+			return true
+		}
+	}
+	return strings.HasSuffix(name, "key") || name == "phpsessid" || name == "samlresponse"
+}
+
+// lastWordIndex returns the start of the last word of a name such as user_pwd,
+// user[pwd] or userPwd.
+func lastWordIndex(name string) int {
+	for i := len(name) - 1; i > 0; i-- {
+		previous := name[i-1]
+		followsSeparator := previous == '-' || previous == '_' || previous == '.' || previous == '['
+		followsLowercase := 'a' <= previous && previous <= 'z'
+		isUppercase := 'A' <= name[i] && name[i] <= 'Z'
+		if followsSeparator || (isUppercase && followsLowercase) {
+			return i
+		}
+	}
+	return 0
 }
 
 // MaskCredentials returns a path or URL with a [Placeholder] for each JWT, and for
@@ -40,7 +63,7 @@ func MaskCredentials(target string, tokenParams ...string) string {
 }
 
 // maskParameters masks the values of the parameters that hold credentials. If
-// decodeValues is true, these include a value that is an encoded URL with one.
+// decodeValues is true, these include a value that is itself a URL with one.
 func maskParameters(target string, tokenParams []string, decodeValues bool) string {
 	var masked strings.Builder
 	copied := 0
@@ -51,16 +74,18 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 			break
 		}
 		at += len(name) + len("=")
-		name = unescape(name[strings.LastIndexAny(name, "/?&;#")+1:])
+		name = unescape(lastName(name))
 		terminators := "&"
 		if queryStart < 0 || at <= queryStart {
 			terminators = "&/;?"
 		}
-		isCredential := IsCredentialName(name) || slices.Contains(tokenParams, name)
+		// Decoding may have revealed the separators of a nested URL.
+		isCredential := IsCredentialName(lastName(name)) || slices.Contains(tokenParams, name)
 		if !isCredential && decodeValues {
 			// Stopping at the next "=" keeps the cost linear.
 			decoded := unescape(before(rest, "&="))
-			isCredential = maskParameters(decoded, tokenParams, false) != decoded
+			hasUserInfo := strings.Contains(decoded, "@") && userInfoPattern().MatchString(decoded)
+			isCredential = hasUserInfo || maskParameters(decoded, tokenParams, false) != decoded
 		}
 		if !isCredential {
 			continue
@@ -74,6 +99,9 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 	}
 	return masked.String() + target[copied:]
 }
+
+// lastName returns the name of the parameter with which a part of a URL ends.
+func lastName(s string) string { return s[strings.LastIndexAny(s, "/?&;#")+1:] }
 
 // before returns the part of s before the first of the given bytes, or all of s.
 func before(s, terminators string) string {
