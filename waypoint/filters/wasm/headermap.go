@@ -186,7 +186,7 @@ func setHeader(in *moduleInstance, m callout.HeaderView, name, value string, add
 // failChange fails the request because the plugin could not change its headers.
 func (s *streamContext) failChange(reason string) {
 	s.pendingLocalReply = s.pluginFailedReply(reason)
-	s.failedChange.Store(s.pendingLocalReply)
+	s.failedCall.Store(s.pendingLocalReply)
 	s.wakeUp()
 }
 

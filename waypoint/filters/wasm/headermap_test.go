@@ -1,6 +1,7 @@
 package wasm
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,6 +30,23 @@ func TestTrapAfterFailedChangeDoesNotFailOpen(t *testing.T) {
 	f := minimalPlugin(t, "x-user"+"eve\n", append(call, unreachable))
 	f.failOpen = true
 	x := filtertest.New("GET", "/", "x-user: admin")
+	if f.Request(x) != filter.Stop || x.TakeReply().Status != 503 {
+		t.Error("the request continues, want 503")
+	}
+}
+
+// TestTrapAfterChangeOverLimitDoesNotFailOpen covers a header that is valid, but
+// for which the proxy has no memory.
+func TestTrapAfterChangeOverLimitDoesNotFailOpen(t *testing.T) {
+	const unreachable = 0x00
+	const name = "x-user"
+	value := strings.Repeat("a", 8000)
+	call := bytecodeCallingHostFunc(replaceHeaderImportIndex, mapRequestHeaders, 0, len(name), len(name), len(value))
+	calls := slices.Repeat(call, 5) // the first 32 KiB need no memory from the budget
+	f := minimalPlugin(t, name+value, append(calls, unreachable))
+	f.failOpen = true
+	x := filtertest.New("GET", "/", "x-user: admin")
+	filtertest.GetFakeCallbacks(x).OutOfMemory = true
 	if f.Request(x) != filter.Stop || x.TakeReply().Status != 503 {
 		t.Error("the request continues, want 503")
 	}

@@ -91,6 +91,7 @@ func (s *streamContext) replyOverLimit(resource string) {
 	if s != nil && !s.finished && s.pendingLocalReply == nil {
 		s.pendingLocalReply = new(callout.NoMemoryReply("Wasm plugin " + s.filter.plugin.name +
 			" exceeded the limit for " + resource))
+		s.failedCall.Store(s.pendingLocalReply)
 		s.wakeUp()
 	}
 }

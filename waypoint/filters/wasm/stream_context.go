@@ -45,9 +45,10 @@ type streamContext struct {
 	// visibleBody is the size of the bodies that the plugin has seen.
 	visibleBody       int
 	pendingLocalReply *filter.Reply
-	// failedChange is the reply for a header that the plugin could not set. Some SDKs
-	// trap after such a call, which must not let the request fail open.
-	failedChange atomic.Pointer[filter.Reply]
+	// failedCall is the reply for a header that the plugin could not set, or for a
+	// call over a limit. Some SDKs trap after such a call, which must not let the
+	// request fail open.
+	failedCall atomic.Pointer[filter.Reply]
 	// closeRequested is true if the plugin has called proxy_close_stream.
 	// finished is true once the request has ended.
 	closeRequested, finished bool
@@ -475,7 +476,7 @@ func (s *streamContext) finish(log bool) {
 func (s *streamContext) failureReply(err error) *filter.Reply {
 	f := s.filter
 	f.plugin.reportError(err)
-	if reply := s.failedChange.Load(); reply != nil {
+	if reply := s.failedCall.Load(); reply != nil {
 		return reply
 	}
 	if f.failOpen && !isLimitError(err) {
