@@ -15,7 +15,7 @@ import (
 // IsCredentialName reports whether a parameter, header or setting with this name
 // usually holds a credential.
 func IsCredentialName(name string) bool {
-	name = strings.TrimRight(name, "[]") // as in user[api_key] and key[]
+	name = strings.TrimRight(name, "[]_0123456789") // as in user[api_key], key[] and key_2
 	lastWord := name[lastWordIndex(name):]
 	name = strings.ToLower(name)
 	for _, word := range [...]string{

@@ -26,6 +26,7 @@ func TestMaskCredentials(t *testing.T) {
 		"/a?u=https%3A%2F%2Fann%3Ax%40h&c=1":      "/a?u=*&c=1",
 		"/a?u[api_key]=x&u%5Bpwd%5D=y&key[]=z":    "/a?u[api_key]=*&u%5Bpwd%5D=*&key[]=*",
 		"/a?userPwd=x&idJWT=y&auth_code=z":        "/a?userPwd=*&idJWT=*&auth_code=*",
+		"/a?api_key2=x&sig_1=y&key[0]=z&p2=1":     "/a?api_key2=*&sig_1=*&key[0]=*&p2=1",
 		"/a?deviceCode=x&PHPSESSID=y":             "/a?deviceCode=*&PHPSESSID=*",
 		"/a?zipCode=1&item[code]=2&page[size]=3":  "",
 		"/a?t=" + jwt + "&c=1":                    "/a?t=*&c=1",
