@@ -52,7 +52,7 @@ type RouteCounts struct {
 	Errors   uint64 `json:"errors"`
 	Denied   uint64 `json:"denied"`
 	// ClientErrors are the Errors that say nothing about the Service's health. See
-	// [failures.Cause.IsClientError].
+	// Cause.IsClientError in package failures.
 	ClientErrors uint64 `json:"client_errors,omitempty"`
 	// Retries is the number of upstream attempts after the first of each
 	// request.
