@@ -1,6 +1,9 @@
 package pathnorm
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // A pathByteClass specifies how path normalization treats one byte of a URL
 // path, for example whether the byte is percent-encoded. The classification is
@@ -199,4 +202,20 @@ func hexDigit(c byte) (byte, bool) {
 		return c | 0x20 - 'a' + 10, true
 	}
 	return 0, false
+}
+
+// PlainPath returns target without its query, if target has no fragment and [Base]
+// leaves it unchanged. It is a quick test, so ok may be false for such a target.
+func PlainPath(target string) (path string, ok bool) {
+	path = target
+	if i := strings.IndexByte(target, '?'); i >= 0 {
+		if strings.Contains(target[i:], "#") {
+			return "", false
+		}
+		path = target[:i]
+	}
+	if path == "" || !isCanonical(path) {
+		return "", false
+	}
+	return path, true
 }
