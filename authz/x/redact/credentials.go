@@ -63,7 +63,8 @@ func MaskCredentials(target string, tokenParams ...string) string {
 }
 
 // maskParameters masks the values of the parameters that hold credentials. If
-// decodeValues is true, these include a value that is itself a URL with one.
+// decodeValues is true, these include a value that is itself a URL or a JSON
+// object with one.
 func maskParameters(target string, tokenParams []string, decodeValues bool) string {
 	var masked strings.Builder
 	copied := 0
@@ -85,7 +86,8 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 			// Stopping at the next "=" keeps the cost linear.
 			decoded := unescape(before(rest, "&="))
 			hasUserInfo := strings.Contains(decoded, "@") && userInfoPattern().MatchString(decoded)
-			isCredential = hasUserInfo || maskParameters(decoded, tokenParams, false) != decoded
+			hasJSONMember := strings.Contains(decoded, `":`) && namesCredential(decoded)
+			isCredential = hasUserInfo || hasJSONMember || maskParameters(decoded, tokenParams, false) != decoded
 		}
 		if !isCredential {
 			continue
@@ -163,7 +165,12 @@ func HoldsCredential(name, value string) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(namePattern().FindAllStringSubmatch(value, -1), func(match []string) bool {
+	return namesCredential(value)
+}
+
+// namesCredential reports whether text, such as a JSON object, sets a credential by name.
+func namesCredential(text string) bool {
+	return slices.ContainsFunc(namePattern().FindAllStringSubmatch(text, -1), func(match []string) bool {
 		return isCredentialSetting(match[1])
 	})
 }
