@@ -111,3 +111,26 @@ func TestDumpToleratesMalformedExtension(t *testing.T) {
 		t.Errorf("dump = %s, %v, want it to contain undecoded_bytes", js, err)
 	}
 }
+
+func TestRedactMetadataOfAnyType(t *testing.T) {
+	parse := func(text string) *clusterv3.Cluster {
+		c := &clusterv3.Cluster{}
+		testutil.NoError(t, protojson.Unmarshal([]byte(`{"metadata":{"filter_metadata":{"lua":`+text+`}}}`), c))
+		return c
+	}
+	for metadata, want := range map[string]string{
+		`{"password":123456,"port":5432}`:           `{"password":*,"port":5432}`,
+		`{"password":0}`:                            `{"password":*}`,
+		`{"api_key":[1234,"a",[5.5],{"b":"c"}]}`:    `{"api_key":[*,*,[*],*]}`,
+		`{"credentials":{"ann":"a","pin":1234}}`:    `{"credentials":*}`,
+		`{"db":[{"pwd":1234,"pool":{"size":3}}]}`:   `{"db":[{"pwd":*,"pool":{"size":3}}]}`,
+		`{"XDS_HEADER_tenant":1234}`:                `{"XDS_HEADER_tenant":*}`,
+		`{"send_token":true,"secret":null,"n":[1]}`: `{"send_token":true,"secret":null,"n":[1]}`,
+	} {
+		got := &clusterv3.Cluster{}
+		testutil.NoError(t, redactResource(testutil.Any(parse(metadata))).UnmarshalTo(got))
+		if want = strings.ReplaceAll(want, "*", `"[redacted]"`); !proto.Equal(got, parse(want)) {
+			t.Errorf("%s is dumped as %s, want %s", metadata, protojson.MarshalOptions{}.Format(got), want)
+		}
+	}
+}

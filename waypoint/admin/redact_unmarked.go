@@ -150,11 +150,21 @@ func (r *unmarkedRedactor) hidePluginSettings(m *wasmv3.PluginConfig) {
 	}
 }
 
+// hideSetting hides a credential in free-form metadata. A boolean or null cannot
+// be one.
 func (r *unmarkedRedactor) hideSetting(name string, value *structpb.Value) {
-	for _, element := range value.GetListValue().GetValues() {
-		r.hideSetting(name, element)
+	isCredential := false
+	switch kind := value.GetKind().(type) {
+	case *structpb.Value_ListValue:
+		for _, element := range kind.ListValue.GetValues() {
+			r.hideSetting(name, element)
+		}
+	case *structpb.Value_StringValue:
+		isCredential = redact.HoldsCredential(name, kind.StringValue)
+	case *structpb.Value_NumberValue, *structpb.Value_StructValue:
+		isCredential = redact.IsCredentialSetting(name)
 	}
-	if redact.HoldsCredential(name, value.GetStringValue()) {
+	if isCredential {
 		value.Kind = &structpb.Value_StringValue{StringValue: redactedText}
 		r.changed = true
 	}

@@ -1,7 +1,6 @@
 package redact
 
 import (
-	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -113,11 +112,39 @@ func before(s, terminators string) string {
 	return s
 }
 
+// unescape decodes each valid percent-encoding in s. Unlike url.PathUnescape, and
+// like many servers, it keeps a stray "%" and decodes the rest.
 func unescape(s string) string {
-	if decoded, err := url.PathUnescape(s); err == nil {
-		return decoded
+	escapes := strings.Count(s, "%")
+	if escapes == 0 {
+		return s
 	}
-	return s
+	var decoded strings.Builder
+	decoded.Grow(max(len(s)-2*escapes, 0))
+	for i := 0; i < len(s); i++ {
+		c := s[i]
+		if c == '%' && i+2 < len(s) {
+			if high, low := hexValue(s[i+1]), hexValue(s[i+2]); high >= 0 && low >= 0 {
+				c = byte(high<<4 | low)
+				i += 2
+			}
+		}
+		decoded.WriteByte(c)
+	}
+	return decoded.String()
+}
+
+// hexValue returns the value of a hexadecimal digit, or -1.
+func hexValue(c byte) int {
+	switch {
+	case '0' <= c && c <= '9':
+		return int(c - '0')
+	case 'a' <= c && c <= 'f':
+		return int(c-'a') + 10
+	case 'A' <= c && c <= 'F':
+		return int(c-'A') + 10
+	}
+	return -1
 }
 
 // jwtPrefix starts every JWT. It is the base64 encoding of `{"` and a letter.
@@ -157,7 +184,7 @@ func HoldsCredential(name, value string) bool {
 	if value == "" || value == "true" || value == "false" || operatorPattern().MatchString(value) {
 		return false
 	}
-	if isCredentialSetting(name) || maskJWTs(value) != value {
+	if IsCredentialSetting(name) || maskJWTs(value) != value {
 		return true
 	}
 	for _, pattern := range [...]func() *regexp.Regexp{userInfoPattern, passwordPattern, schemePattern} {
@@ -171,12 +198,12 @@ func HoldsCredential(name, value string) bool {
 // namesCredential reports whether text, such as a JSON object, sets a credential by name.
 func namesCredential(text string) bool {
 	return slices.ContainsFunc(namePattern().FindAllStringSubmatch(text, -1), func(match []string) bool {
-		return isCredentialSetting(match[1])
+		return IsCredentialSetting(match[1])
 	})
 }
 
-// isCredentialSetting also accepts the environment variables that hold headers,
-// such as XDS_HEADER_NAME and OTEL_EXPORTER_OTLP_HEADERS.
-func isCredentialSetting(name string) bool {
+// IsCredentialSetting is like [IsCredentialName], but also accepts the environment
+// variables that hold headers, such as XDS_HEADER_NAME and OTEL_EXPORTER_OTLP_HEADERS.
+func IsCredentialSetting(name string) bool {
 	return IsCredentialName(name) || strings.Contains(name, "_HEADER")
 }

@@ -21,6 +21,13 @@ func TestMaskCredentials(t *testing.T) {
 		"/a#access_token=x":                       "/a#access_token=*",
 		"/a?next=/b?sig=x&c=1":                    "/a?next=/b?sig=*&c=1",
 		"/a?next=%2Fb%3Fsig%3Dx&c=1":              "/a?next=*&c=1",
+		"/a?next=%2Fb%3Fsig%3Dx%&c=1":             "/a?next=*&c=1",
+		"/a?next=%2F5%%3Fsig%3Dx&c=1":             "/a?next=*&c=1",
+		"/a?next=%zz%3Fsig%3dx%4&c=1":             "/a?next=*&c=1",
+		"/a?u=s%3A%2F%2Fann%3Ax%%40h":             "/a?u=*",
+		"/a?f=%7B%22pwd%22%3A%22%%22%7D":          "/a?f=*",
+		"/a?5%%5Bpwd%5D=x":                        "/a?5%%5Bpwd%5D=*",
+		"/a?off=5%&next=%2Fb%3Fq%3D5%&c=%2":       "",
 		"/a?next=%2Fb%3Fcode=x&c=1":               "/a?next=%2Fb%3Fcode=*&c=1",
 		"/a?u=https://ann:x@h/&to=ann@h":          "/a?u=*&to=ann@h",
 		"/a?u=https%3A%2F%2Fann%3Ax%40h&c=1":      "/a?u=*&c=1",
@@ -49,6 +56,21 @@ func TestMaskCredentials(t *testing.T) {
 func TestMaskCredentialsDoesNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(10, func() { MaskCredentials("/cart?page=2&sort=price") }); n != 0 {
 		t.Errorf("got %v allocations, want 0", n)
+	}
+}
+
+func BenchmarkMaskCredentials(b *testing.B) {
+	for _, c := range []struct{ name, target string }{
+		{"path", "/cart/items/7"},
+		{"query", "/cart?page=2&sort=price"},
+		{"encoded", "/login?q=red%20shoes&next=https%3A%2F%2Fshop.example%2Fcart%3Fpage%3D2"},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				MaskCredentials(c.target)
+			}
+		})
 	}
 }
 

@@ -41,6 +41,7 @@ func TestMessage(t *testing.T) {
 		{":path", "/cart;id=abcd/items?code=efgh&ijkl==", "/cart/items: code abcd efgh ijkl",
 			"/cart/items: code (redacted) (redacted) (redacted)"},
 		{":path", "/?a=x%2Fy+z%2Fw1", "x%2Fy+z%2Fw1 x/y+z/w1 z/w1", "(redacted) (redacted) (redacted)"},
+		{":path", "/?a=x%2Fy%z+w%2F12", "x/y%z w/12", "(redacted) (redacted)"},
 		{"x-envoy-original-path", "/cart?code=efgh", "/cart efgh", "/cart (redacted)"},
 		{"host", "cart.shop", "cart.shop is down", "cart.shop is down"},
 		{"x-anything", "abcd redacted", "abcd", "(redacted)"},
