@@ -102,6 +102,12 @@ func goFailures(all map[string]extensionFailure) {
 			panic(fmt.Sprint("bad ", w.Header()[name]))
 		})
 	}
+	for _, name := range []string{"X-Echo", http.TrailerPrefix + "X-Echo"} {
+		middleware("invalid "+name, "set an invalid x-echo", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			w.Header().Set(name, r.Header.Get("X-Secret")+"\n")
+			next.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+		})
+	}
 	middleware("body error", "bad (redacted)", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 		r.Body = io.NopCloser(iotest.ErrReader(errors.New("bad " + r.Header.Get("X-Secret"))))
 		r.Header.Del("X-Secret")

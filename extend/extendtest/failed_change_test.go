@@ -1,9 +1,12 @@
 package extendtest_test
 
 import (
+	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/extend/extendtest"
@@ -52,5 +55,59 @@ func TestFailedChangeFailsRequest(t *testing.T) {
 				t.Errorf("status = %d, want 500", w.Code)
 			}
 		})
+	}
+}
+
+// TestInvalidResponseHeaderFailsRequest verifies that no response goes out without a
+// header that an extension has set.
+func TestInvalidResponseHeaderFailsRequest(t *testing.T) {
+	extensions := func(header http.Header) map[string]extend.Extension {
+		middleware := func(respond func(http.Handler, http.ResponseWriter, *http.Request)) extend.Extension {
+			return extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				maps.Copy(w.Header(), header)
+				w.Header().Set(http.TrailerPrefix+"X-Sum", "1") // not an invalid name
+				respond(next, w, r)
+			})
+		}
+		return map[string]extend.Extension{
+			"unwrapped writer": middleware(http.Handler.ServeHTTP),
+			"wrapped writer": middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				next.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+			}),
+			"TimeoutHandler": middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
+			}),
+			"own response": middleware(func(_ http.Handler, w http.ResponseWriter, _ *http.Request) {
+				fmt.Fprint(w, "page")
+			}),
+			"hook's reply": extend.Filter("reply", func(struct{}) extend.Hooks {
+				return extend.Hooks{Request: func(*extend.Request) *extend.Reply {
+					return &extend.Reply{Status: http.StatusOK, Body: "page", Header: header}
+				}}
+			}),
+		}
+	}
+	app := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "page") })
+	for _, c := range []struct {
+		header http.Header
+		want   int
+	}{
+		{http.Header{"Cache-Control": {"no-store\n"}}, http.StatusInternalServerError},
+		{http.Header{"Cache Control": {"no-store"}}, http.StatusInternalServerError},
+		{http.Header{"": {"no-store"}}, http.StatusInternalServerError},
+		{http.Header{"Cache-Control": {"no-store"}, "X-Name": {"Zoë\t", ""}, "Date": nil}, http.StatusOK},
+		{http.Header{"Cache-Control": {"no-store"}, "Connection": {"close"}, "Host": {"a"}}, http.StatusOK},
+	} {
+		for name, extension := range extensions(c.header) {
+			w := httptest.NewRecorder()
+			extendtest.Handler(t, extension, "", app).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+			isServed := w.Body.String() == "page"
+			if w.Code != c.want || isServed != (c.want == http.StatusOK) {
+				t.Errorf("%s with %q: got %d %q, want %d", name, c.header, w.Code, w.Body, c.want)
+			}
+			if got := w.Header().Get("Cache-Control"); isServed && got != "no-store" {
+				t.Errorf("%s with %q: Cache-Control = %q, want no-store", name, c.header, got)
+			}
+		}
 	}
 }

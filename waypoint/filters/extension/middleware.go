@@ -3,12 +3,9 @@ package extension
 import (
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"net/url"
 	"runtime/debug"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -292,10 +289,8 @@ func (m *middleware) Response(x *filter.Exchange) {
 	if c.deliverResponse() {
 		// Headers that the middleware set before it called next are added to
 		// the upstream's, as with httputil.ReverseProxy.
-		if len(c.header) > 0 {
-			for _, name := range slices.Sorted(maps.Keys(c.header)) {
-				appendHeaders(&x.Response.Fields, strings.ToLower(name), c.header[name])
-			}
+		if name := appendAllHeaders(&x.Response.Fields, c.headerWithoutTrailers()); name != "" {
+			x.SendLocalReply(m.failedChangeReply(invalidChange(name)))
 		}
 		return
 	}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -139,6 +138,23 @@ type responseState struct {
 	// truncatedStatus is the status of an upstream response whose body was cut
 	// short, or 0.
 	truncatedStatus int
+	// invalidHeader is the name of a header or trailer that cannot be sent, or "".
+	// The response then fails, because it would lack what the middleware has set.
+	invalidHeader string
+}
+
+// headerWithoutTrailers returns the headers that the middleware has set. The caller
+// must not modify them.
+func (s *responseState) headerWithoutTrailers() http.Header {
+	isTrailer := func(key string, _ []string) bool { return strings.HasPrefix(key, http.TrailerPrefix) }
+	for key, values := range s.header {
+		if isTrailer(key, values) {
+			h := maps.Clone(s.header)
+			maps.DeleteFunc(h, isTrailer)
+			return h
+		}
+	}
+	return s.header
 }
 
 // mayBeTruncated reports whether the middleware's response may be an incomplete
@@ -166,6 +182,8 @@ func (c *call) localReply() filter.Reply {
 		return c.middleware.outOfMemoryReply()
 	case c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler():
 		return c.middleware.panicReply()
+	case c.invalidHeader != "":
+		return c.middleware.failedChangeReply(invalidChange(c.invalidHeader))
 	case c.recoveredPanic != nil || c.mayBeTruncated():
 		return filter.Reply{
 			Status:  http.StatusBadGateway,
@@ -190,33 +208,44 @@ func (c *call) localReply() filter.Reply {
 	if r.Status < http.StatusOK {
 		r.Status = http.StatusOK
 	}
-	r.Headers = flattenHeaders(c.header)
+	return c.middleware.replyWithHeaders(r, c.headerWithoutTrailers())
+}
+
+// replyWithHeaders returns r with the headers in h, except for those that control
+// framing. If one is invalid, it returns the reply for a failed change instead.
+func (f *baseFilter) replyWithHeaders(r filter.Reply, h http.Header) filter.Reply {
+	var fields header.Fields
+	if name := appendAllHeaders(&fields, h); name != "" {
+		return f.failedChangeReply(invalidChange(name))
+	}
+	for name, value := range fields.Lines {
+		r.Headers = append(r.Headers, name, value)
+	}
 	return r
 }
 
-// flattenHeaders returns the headers in h as alternating names and values. It
-// omits headers that cannot be sent.
-func flattenHeaders(h http.Header) (out []string) {
-	for _, key := range slices.Sorted(maps.Keys(h)) {
-		for _, v := range h[key] {
-			out = callout.AppendHeader(out, key, v)
-		}
-	}
-	return out
+// recordInvalidHeader makes the response fail because of the named header.
+func (c *call) recordInvalidHeader(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.invalidHeader = name
 }
 
 // applyResponseChanges copies the status and headers that the middleware wrote
 // into h, the response to the client. It also makes the proxy read the response
 // body from the middleware's subsequent writes. It returns false if the
 // middleware has not produced a usable response, for example because the
-// upstream body was truncated, a generated body is too large or memory ran out.
+// upstream body was truncated, a header is invalid or memory ran out.
 func (c *call) applyResponseChanges(h *message.Head) bool {
 	if c.isUpstreamBodyTruncated() || c.outOfMemory.Load() {
 		return false
 	}
 	h.Status = c.status
 	length := c.header.Get("Content-Length")
-	c.middleware.nameCache.syncHeaders(&h.Fields, c.header)
+	if name := c.middleware.nameCache.syncHeaders(&h.Fields, c.headerWithoutTrailers()); name != "" {
+		c.recordInvalidHeader(name)
+		return false
+	}
 	h.Fields.Del(header.ContentLength)
 	if _, err := strconv.ParseUint(length, 10, 63); err == nil {
 		h.Fields.Set(header.ContentLength, length)
@@ -347,7 +376,7 @@ func (b *middlewareResponseBody) Read(p []byte) (int, error) {
 }
 
 // finish collects the trailers and returns io.EOF. It returns another error if
-// the middleware failed or the upstream response was truncated.
+// the middleware failed, a trailer is invalid or the upstream response was truncated.
 func (b *middlewareResponseBody) finish() error {
 	c := b.call
 	if c.recoveredPanic != nil || c.isUpstreamBodyTruncated() || c.outOfMemory.Load() {
@@ -356,12 +385,16 @@ func (b *middlewareResponseBody) finish() error {
 	if b.trailer != nil {
 		return io.EOF
 	}
-	for name, values := range c.header {
-		if trailer, ok := strings.CutPrefix(name, http.TrailerPrefix); ok {
+	for key, values := range c.header {
+		if trailer, ok := strings.CutPrefix(key, http.TrailerPrefix); ok {
 			if b.trailer == nil {
 				b.trailer = &header.Fields{}
 			}
-			appendHeaders(b.trailer, strings.ToLower(trailer), values)
+			if name := appendHeaders(b.trailer, strings.ToLower(trailer), values); name != "" {
+				b.trailer = nil // another Read must fail too
+				c.recordInvalidHeader(name)
+				return new(c.middleware.failedChangeReply(invalidChange(name)))
+			}
 		}
 	}
 	return io.EOF
