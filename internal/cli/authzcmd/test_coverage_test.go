@@ -27,3 +27,15 @@ func TestCoverageCountsPoliciesOfPods(t *testing.T) {
 		})
 	}
 }
+
+func TestJUnitReportsLowCoverage(t *testing.T) {
+	files := map[string]string{
+		"m.yaml":     allowGetPolicy(),
+		"cases.yaml": "cases: [{name: a, from: [nobody], to: [POST /], expect: deny}]",
+	}
+	const test = "test -f m.yaml cases.yaml -o junit"
+	runCommandCases(t, []commandCase{
+		{"too low", files, test + " --min-coverage 50", exitDenied, `<failure message="coverage of 0% is below`},
+		{"no minimum", files, test, exitOK, "!<failure"},
+	})
+}

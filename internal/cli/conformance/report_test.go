@@ -76,10 +76,11 @@ func TestVerdictOfPolicies(t *testing.T) {
 			t.Errorf("%s: the exit codes are %d and %d, want 0 and %d", status, r.ExitCode(false), r.ExitCode(true), want.strict)
 		}
 		var junit strings.Builder
-		testutil.NoError(t, r.WriteJUnit(&junit))
+		testutil.NoError(t, r.WriteJUnit(&junit, false))
 		if got := strings.Contains(junit.String(), "<skipped"); got != (want.strict != 0) {
 			t.Errorf("%s: JUnit has a skipped test: %t, want %t", status, got, !got)
 		}
+		expectJUnitMatchesExitCode(t, string(status), r)
 	}
 }
 
@@ -122,13 +123,30 @@ func TestVerdict(t *testing.T) {
 		})
 		var text, junit strings.Builder
 		testutil.NoError(t, r.WriteText(&text))
-		testutil.NoError(t, r.WriteJUnit(&junit))
+		testutil.NoError(t, r.WriteJUnit(&junit, false))
 		got := fmt.Sprint(r.Coverage[0].Traffic, r.ExitCode(false), r.ExitCode(true), strings.Count(junit.String(), "<skipped"))
 		if want := fmt.Sprint(c.traffic, c.code, c.strict, c.skipped); got != want {
 			t.Errorf("%s: traffic, exit codes and skipped tests = %s, want %s", name, got, want)
 		}
 		if !strings.Contains(text.String(), "Result: "+c.lastLine) {
 			t.Errorf("%s: the report is\n%s\nwant the result %q", name, &text, c.lastLine)
+		}
+		expectJUnitMatchesExitCode(t, name, r)
+	}
+}
+
+// expectJUnitMatchesExitCode verifies that a CI system that reads only the JUnit file
+// fails whenever the command does.
+func expectJUnitMatchesExitCode(t *testing.T, name string, r *Report) {
+	t.Helper()
+	for _, strict := range []bool{false, true} {
+		var out strings.Builder
+		testutil.NoError(t, r.WriteJUnit(&out, strict))
+		var suite junitSuite
+		testutil.NoError(t, xml.Unmarshal([]byte(out.String()), &suite))
+		code := r.ExitCode(strict)
+		if fails := suite.Failures+suite.Errors > 0; fails != (code != 0) || (strict && suite.Skipped > 0) {
+			t.Errorf("%s: with strict=%t, the exit code is %d, but the JUnit report is\n%s", name, strict, code, &out)
 		}
 	}
 }
@@ -311,7 +329,7 @@ func TestTextNamesEachFinding(t *testing.T) {
 
 func TestJUnitHasEachFinding(t *testing.T) {
 	var out strings.Builder
-	testutil.NoError(t, reportOfEverything().WriteJUnit(&out))
+	testutil.NoError(t, reportOfEverything().WriteJUnit(&out, false))
 	var suite junitSuite
 	testutil.NoError(t, xml.Unmarshal([]byte(out.String()), &suite))
 	got := ""
