@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -15,7 +16,7 @@ import (
 
 // GroupClients returns the identities of the workloads and gateways in both
 // sets, for [Options.Clients]. podMode is the option DefaultPodMode.
-func GroupClients(before, after *manifest.Set, podMode istio.Mode) [][]string {
+func GroupClients(before, after *manifest.Set, podMode istio.Mode) Clients {
 	key := func(identity string) Pair[string] {
 		return Pair[string]{
 			Before: proxypath.ClientKey(before, identity, podMode),
@@ -34,9 +35,9 @@ func GroupClients(before, after *manifest.Set, podMode istio.Mode) [][]string {
 	}
 	// Any generated identity stands for clients that behave like an unknown one.
 	if len(groups) == 1 {
-		return nil
+		groups = nil
 	}
-	return groups
+	return Clients{groups: groups, tables: &sync.Map{}}
 }
 
 // An AccountChange is a client whose identity differs between two revisions.

@@ -62,7 +62,7 @@ func (s *sampler) vary(queries ...query.Query) []query.Query {
 	requests.varyRoutes(s.edited)
 	requests.varyTokens(slices.Concat(s.before.jwtRules, s.after.jwtRules))
 	requests.varyPorts(s.options)
-	requests.varyClients(s.options.Clients)
+	requests.varyClients(s.options.Clients.groups)
 	requests.varyAccounts(s.options.AccountChanges)
 	return slices.DeleteFunc(requests.all, func(q query.Query) bool {
 		return s.options.SkipClient != "" && istioname.TrimScheme(q.ClientIdentity) == s.options.SkipClient

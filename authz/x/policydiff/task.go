@@ -54,7 +54,7 @@ func (t *task) notComparedError() error {
 // A taskBuilder holds what all tasks of an edit share. It is safe for concurrent use.
 type taskBuilder struct {
 	*edit
-	clients        [][]string
+	clients        Clients
 	accountChanges []AccountChange
 	workloads      []Workload
 	absent         Pair[map[istio.Object]*manifest.Set] // see [AbsentDestinations]

@@ -71,12 +71,30 @@ func clientsKey(set *manifest.Set, all []client) string {
 // ClientKey returns a string that is equal for client identities whose requests
 // pass through the same proxies. podMode is the option DefaultPodMode.
 func ClientKey(set *manifest.Set, identity string, podMode istio.Mode) string {
-	return Options{DefaultPodMode: podMode}.ClientKey(set, identity)
+	return ClientOptions{podMode: podMode}.Key(set, identity)
 }
 
-// ClientKey is like the function [ClientKey], with all of the options.
-func (o Options) ClientKey(set *manifest.Set, identity string) string {
-	o.ClientIdentity = identity
+// ClientOptions holds the options that decide how a client enters the mesh. It is comparable.
+type ClientOptions struct {
+	workload                     string
+	podMode                      istio.Mode
+	haveSidecars, assumeEnforced bool
+}
+
+// ForClients returns the part of o that is the same for all destinations and identities.
+func (o Options) ForClients() ClientOptions {
+	return ClientOptions{o.ClientWorkload, o.DefaultPodMode, o.ClientsHaveSidecars, o.AssumeEnforced}
+}
+
+// Key is like [ClientKey], with all of the options.
+func (c ClientOptions) Key(set *manifest.Set, identity string) string {
+	o := Options{
+		ClientIdentity:      identity,
+		ClientWorkload:      c.workload,
+		DefaultPodMode:      c.podMode,
+		ClientsHaveSidecars: c.haveSidecars,
+		AssumeEnforced:      c.assumeEnforced,
+	}
 	return clientsKey(set, classifyClient(set, istio.Object{}, &o))
 }
 
