@@ -15,8 +15,17 @@ import (
 // observed traffic.
 type nameIndex struct {
 	podsByIP      map[netip.Addr]*parsedWorkload // nil value for an ambiguous address
+	podIPs        map[istio.Object][]netip.Addr  // by workload
 	entriesByHost map[string][]istio.Object
 	cronJobs      []CronJob
+}
+
+func newNameIndex() nameIndex {
+	return nameIndex{
+		podsByIP:      map[netip.Addr]*parsedWorkload{},
+		podIPs:        map[istio.Object][]netip.Addr{},
+		entriesByHost: map[string][]istio.Object{},
+	}
 }
 
 // A CronJob describes a Kubernetes CronJob, a client that sends requests only
@@ -53,10 +62,13 @@ func (ni *nameIndex) addPod(pod *documentNode, w parsedWorkload) {
 	for _, item := range status.memberValue("podIPs").elements() {
 		addresses = append(addresses, item.stringField("ip"))
 	}
-	for _, text := range addresses {
+	for i, text := range addresses {
 		ip, err := netip.ParseAddr(text)
 		if err != nil {
 			continue // The pod has no address yet.
+		}
+		if workload := workloadObject(w.Namespace, w.Name); i == 0 {
+			ni.podIPs[workload] = append(ni.podIPs[workload], ip)
 		}
 		if other, ok := ni.podsByIP[ip]; !ok {
 			ni.podsByIP[ip] = &w
@@ -100,6 +112,12 @@ func (s *Set) PrincipalOfPodWithIP(address netip.Addr) string {
 		return ""
 	}
 	return s.Principal(w.Namespace, w.ServiceAccount)
+}
+
+// PodIPs returns the primary addresses of the Pods of w that are in the input. The
+// result may repeat an address, and must not be modified.
+func (s *Set) PodIPs(w *istio.Workload) []netip.Addr {
+	return s.resources.trafficPeers.podIPs[workloadObject(w.Namespace, w.Name)]
 }
 
 // ServiceEntryFor returns the ServiceEntry that declares host. If several do,

@@ -15,6 +15,7 @@ var factSteps = map[proxypath.Fact]string{
 	proxypath.DestinationAddress: "set destinationIp in the case or in defaults",
 	proxypath.Port:               "set port in the case or in defaults",
 	proxypath.WaypointAddress:    "a case cannot set that address, so admit the waypoint by its identity",
+	proxypath.PodAddress:         "add the Pods with their status.podIP to the input, or remove destination.ip from the pods' policies",
 	proxypath.TargetPort:         "add a Deployment or Pod that declares that port to the input, or use the number in the Service",
 }
 
@@ -43,12 +44,13 @@ func (r *policyTestRunner) evaluate(options proxypath.Options, q query.Query) (*
 		return nil, fmt.Errorf("the decision depends on %s; %s", strings.Join(names, " and "), strings.Join(steps, "; "))
 	}
 	// Any value will do, but a missing one may not: hosts: ["*"] does not match it.
-	settled, err := r.evaluator.Evaluate(options, new(facts.Apply(q, examples[0])))
+	q = facts.Apply(q, examples[0])
+	settled, err := r.evaluator.Evaluate(options, &q)
 	if err != nil {
 		return nil, err
 	}
 	asGiven, _ := result.PolicyDecision()
-	if decision, _ := settled.PolicyDecision(); decision != asGiven {
+	if decision, _ := settled.PolicyDecision(); decision != asGiven || q.PodIP.IsValid() {
 		return settled, nil
 	}
 	return result, nil

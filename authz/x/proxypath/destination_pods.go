@@ -327,8 +327,14 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 				at := slices.IndexFunc(groups, func(g group) bool { return g.key == key })
 				if at < 0 {
 					groups = append(groups, group{w, key, c, modeCondition, t.appliesWhenText})
-				} else if g := &groups[at]; g.pods == c && c.Mode == istio.ModeUnknown && g.mode != modeCondition {
+					continue
+				}
+				g := &groups[at]
+				if g.pods == c && c.Mode == istio.ModeUnknown && g.mode != modeCondition {
 					g.mode = "" // Both modes take this path.
+				}
+				if decides {
+					g.path.Proxies[len(precedingProxies)].addPodsOf(&p)
 				}
 			}
 		}
@@ -442,6 +448,7 @@ func (f *pathFinder) findInboundProxyOfPods(
 		GatewayOrWorkload: c.workloadRef,
 		Target:            f.newTarget(f.foundPaths.Destination),
 		ReceivesPlaintext: f.client.outsideMesh,
+		podIPs:            f.manifests.PodIPs(&w),
 	}
 	p.PrecedingRules = f.rules
 	if mode == istio.HasSidecar {

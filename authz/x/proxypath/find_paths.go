@@ -229,6 +229,11 @@ func (f *pathFinder) findGatewayPaths() {
 // addGatewayPaths adds a path for each way in which a client may connect to the
 // gateway or waypoint p.
 func (f *pathFinder) addGatewayPaths(p Proxy) {
+	gateway := p.GatewayOrWorkload
+	labels := map[string]string{manifest.GatewayNameLabel: gateway.Name}
+	for _, w := range f.manifests.WorkloadsWithLabels(gateway.Namespace, labels) {
+		p.podIPs = append(p.podIPs, f.manifests.PodIPs(w)...)
+	}
 	for _, t := range f.gatewayConnectionModes(&p) {
 		p.ReceivesPlaintext = t.plaintext
 		f.assuming(t.appliesWhenText).addSequence(ProxySequence{Proxies: []Proxy{p}})

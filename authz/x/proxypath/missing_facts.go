@@ -24,6 +24,7 @@ const (
 	DestinationAddress Fact = "the destination address"
 	Port               Fact = "the port"
 	WaypointAddress    Fact = "the waypoint's address"
+	PodAddress         Fact = "the pod's address"
 	TargetPort         Fact = "the number of the Service's named targetPort"
 )
 
@@ -73,6 +74,7 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 	if !q.DestinationIP.IsValid() {
 		facts.add(DestinationAddress, formatAddresses(witness.Addresses(atWaypoint, dnf.DestinationIP)))
 	}
+	facts.add(PodAddress, formatAddresses(e.podAddresses(a, q)))
 	waypointAddresses := e.Manifests.AddressesOf(waypoints...)
 	facts.add(WaypointAddress, sourceAddresses(q, behindWaypoint, seesForwardedFor, waypointAddresses))
 	// An unknown port matches every DENY rule and no ALLOW rule, so it cannot cause an ALLOW.
@@ -142,6 +144,27 @@ func sourceAddresses(q *query.Query, tested []dnf.Constraint, seesForwardedFor b
 	return formatAddresses(possible)
 }
 
+// podAddresses returns the addresses to try for the pods whose policies test their own
+// address. Those are the known ones, if there are any.
+func (e *Evaluator) podAddresses(a *AuthzResultsByPath, q *query.Query) (all []netip.Addr) {
+	service := e.Manifests.Service(a.Destination)
+	dialsPod := a.Destination.Kind == "Workload" || (service != nil && service.Headless)
+	for _, r := range slices.Concat(a.Results...) {
+		possible := witness.Addresses(e.constraintsAt(&r), dnf.DestinationIP)
+		switch {
+		case r.Enforcer == istio.ByWaypoint || possible == nil:
+		case dialsPod && q.DestinationIP.IsValid():
+			return []netip.Addr{q.DestinationIP}
+		case r.podIPs != nil:
+			all = append(all, r.podIPs...)
+		default:
+			all = append(all, possible...)
+		}
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.Compact(all)
+}
+
 func formatAddresses(all []netip.Addr) (texts []string) {
 	for _, a := range all {
 		texts = append(texts, a.String())
@@ -209,6 +232,8 @@ func (facts MissingFacts) Apply(q query.Query, indexes []int) query.Query {
 			q.DestinationIP = netip.MustParseAddr(value)
 		case WaypointAddress:
 			q.WaypointIP = netip.MustParseAddr(value)
+		case PodAddress:
+			q.PodIP = netip.MustParseAddr(value)
 		case Port:
 			q.Port = uint16(port)
 		case TargetPort:

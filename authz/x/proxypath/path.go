@@ -194,6 +194,10 @@ type Proxy struct {
 	// PrecedingRules holds the route rules that earlier proxies apply to the
 	// request, in order.
 	PrecedingRules []*mesh.Rule
+
+	// podIPs holds the addresses of the pods that the proxy serves. It is nil unless
+	// the input has them all.
+	podIPs []netip.Addr
 }
 
 // ToRequestAsReceived returns the client's request q as the proxy p sees it.
@@ -206,7 +210,7 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	q.AtGateway = p.Enforcer == istio.ByGateway
 	if p.Enforcer != istio.ByWaypoint {
 		q.Port = cmp.Or(p.Port, q.TargetPort)
-		q.DestinationIP = netip.Addr{} // the pod's address, which is unknown
+		q.DestinationIP = p.podIP(&q)
 	}
 	if p.ReceivesPlaintext {
 		q.ClientIdentity = ""
@@ -219,6 +223,24 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 		q = rule.Apply(q)
 	}
 	return q
+}
+
+// podIP returns the address of the pod at which p receives q, if q has one.
+func (p *Proxy) podIP(q *query.Query) netip.Addr {
+	isDialed := q.PodIP == q.DestinationIP
+	if !q.PodIP.IsValid() || isDialed || p.podIPs == nil || slices.Contains(p.podIPs, q.PodIP) {
+		return q.PodIP
+	}
+	return p.podIPs[0] // q.PodIP belongs to the pods on another path
+}
+
+// addPodsOf makes p stand for the pods of other too.
+func (p *Proxy) addPodsOf(other *Proxy) {
+	if p.podIPs == nil || other.podIPs == nil {
+		p.podIPs = nil
+		return
+	}
+	p.podIPs = slices.Concat(p.podIPs, other.podIPs)
 }
 
 // String returns a description such as "the ztunnel of Workload shop/cart".

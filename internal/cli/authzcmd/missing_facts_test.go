@@ -1,6 +1,7 @@
 package authzcmd
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -204,4 +205,68 @@ func TestHTTPRouteBesideVirtualService(t *testing.T) {
 		{"the VirtualService gets the rest", files, check + "/other", exitDenied, "Workload shop/preview"},
 		{"older Istio", files, check + "/open --istio 1.29", exitError, "on the Istio version"},
 	})
+}
+
+func TestRuleOnPodAddress(t *testing.T) {
+	const inBlock = "when: [{key: destination.ip, values: [10.1.0.0/16]}]"
+	allow := policyYAML("p", cartSelector+", rules: [{"+inBlock+"}]")
+	deny := policyYAML("p", cartSelector+", action: DENY, rules: [{"+inBlock+"}]")
+	ambient := shopNamespaceYAML(ambientLabel) + serviceYAML("cart", "")
+	pod := func(name, ip string) string {
+		return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: shop, labels: {app: cart, id: %[1]s}}, "+
+			"spec: {containers: [{name: app}]}, status: {podIP: '%s'}}\n", name, ip)
+	}
+	only := func(name, ip string) string {
+		return policyYAML(name, "selector: {matchLabels: {id: "+name+"}}, rules: [{when: [{key: destination.ip, values: ["+ip+"]}]}]")
+	}
+	namedPort := shopNamespaceYAML(ambientLabel) +
+		objectYAML("v1", "Service", "cart", "", "selector: {app: cart}, ports: [{name: http, port: 80, targetPort: web}]")
+	denyPort := policyYAML("port", cartSelector+", action: DENY, rules: [{to: [{operation: {ports: ['81']}}]}]")
+	const service, workload, missing = "Service/shop/cart", "Deployment/shop/cart", "depends on the pod's address"
+	var cases []commandCase
+	for _, c := range []struct{ name, mesh, target, address, want string }{
+		{"ALLOW at ztunnel", ambient + cartDeploymentYAML("") + allow, service, "", missing},
+		{"DENY at ztunnel", ambient + cartDeploymentYAML("") + deny, service, "", missing},
+		{"sidecar", sidecarMesh() + allow, service, "", missing},
+		{"behind a waypoint", waypointMesh() + allow, service, "", missing},
+		{"the Service's address", waypointMesh() + allow, service, "10.1.0.7", missing},
+		{"another rule decides", sidecarMesh() + deny + policyYAML("none", cartSelector+denyAllSpec), service, "", "deny"},
+		{"pod in the block", ambient + pod("a", "10.1.0.7") + allow, service, "", "allow"},
+		{"pod outside the block", ambient + pod("a", "10.2.0.7") + allow, service, "", "deny"},
+		{"denied pod", ambient + pod("a", "10.1.0.7") + deny, service, "", "deny"},
+		{"pods that agree", ambient + pod("a", "10.1.0.7") + pod("b", "10.1.0.8") + allow, service, "", "allow"},
+		{"pods that differ", ambient + pod("a", "10.1.0.7") + pod("b", "10.2.0.7") + allow, service, "", missing},
+		{"one pod without an address", ambient + pod("a", "10.1.0.7") + pod("b", "") + allow, service, "", missing},
+		{
+			"a policy for each pod",
+			ambient + pod("a", "10.1.0.7") + pod("b", "10.2.0.7") + only("a", "10.1.0.7") + only("b", "10.2.0.7"), service, "", "allow",
+		},
+		{"unknown port", namedPort + pod("a", "10.1.0.7") + allow + denyPort, service, "", "named targetPort"},
+		{"dialed pod", sidecarMesh() + allow, workload, "10.1.0.7", "allow"},
+		{"other dialed pod", sidecarMesh() + allow, workload, "10.2.0.7", "deny"},
+	} {
+		check := "check m.yaml --source web/front --port 80 --for " + c.target
+		fields := "for: " + c.target
+		if c.address != "" {
+			check += " --destination-ip " + c.address
+			fields += ", destinationIp: " + c.address
+		}
+		expect, checkCode, checkSays, testCode, testSays := "deny", exitError, c.want, exitDenied, c.want
+		switch c.want {
+		case "allow":
+			expect, checkCode, checkSays, testCode, testSays = "allow", exitOK, "ALLOW", exitOK, "1 passed"
+		case "deny":
+			checkCode, checkSays, testCode, testSays = exitDenied, "DENY", exitOK, "1 passed"
+		}
+		files := map[string]string{
+			"m.yaml":     c.mesh,
+			"cases.yaml": "cases: [{name: c, from: web/front, to: GET /, port: 80, expect: " + expect + ", " + fields + "}]",
+		}
+		cases = append(cases,
+			commandCase{"check " + c.name, files, check, checkCode, checkSays},
+			commandCase{"test " + c.name, files, "test -f m.yaml cases.yaml", testCode, testSays})
+	}
+	cluster := fakeKubectl(t, ambient, allow, pod("a", "10.1.0.7"))
+	cases = append(cases, commandCase{"cluster", nil, "check --source web/front --for " + service + cluster, exitOK, "ALLOW"})
+	runCommandCases(t, cases)
 }
