@@ -215,9 +215,24 @@ func (sn *Snapshot) movePods(
 }
 
 // restartsPods reports whether one of steps, a result of [Snapshot.podLabelSteps],
-// makes a controller replace its pods.
+// makes a controller replace any of its pods.
 func restartsPods(steps []KubectlStep) bool {
-	return slices.ContainsFunc(steps, func(s KubectlStep) bool { return s.target != nil && s.target.replacesPods() })
+	return slices.ContainsFunc(steps, func(s KubectlStep) bool {
+		return s.target != nil && (s.target.replacesPods() || s.target.replacesPodsFromPartition())
+	})
+}
+
+// replacesPodsFromPartition reports whether o is a StatefulSet with pods at or above
+// its partition. It replaces those when their template changes.
+func (o *kubeObject) replacesPodsFromPartition() bool {
+	replicas, _ := o.spec["replicas"].(float64) // the API server sets the default
+	return o.partition() > 0 && o.partition() < replicas
+}
+
+// partition returns how many pods the rolling update of a StatefulSet leaves alone.
+func (o *kubeObject) partition() float64 {
+	partition, _ := lookupPath(o.spec, "updateStrategy", "rollingUpdate", "partition").(float64)
+	return partition
 }
 
 // replacesPods reports whether o, a result of [Snapshot.findPodTemplate], replaces
@@ -226,9 +241,7 @@ func (o *kubeObject) replacesPods() bool {
 	if slices.Contains([]string{"Pod", "ReplicaSet", "ReplicationController", "CronJob"}, o.Kind) {
 		return false
 	}
-	strategy := objectAt(o.spec, "updateStrategy")
-	partition, _ := lookupPath(strategy, "rollingUpdate", "partition").(float64)
-	return strategy["type"] != "OnDelete" && partition == 0 && o.spec["paused"] != true
+	return stringAt(o.spec, "updateStrategy", "type") != "OnDelete" && o.partition() == 0 && o.spec["paused"] != true
 }
 
 // findPodTemplate returns the object that defines the labels of pod, and the

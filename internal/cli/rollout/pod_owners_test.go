@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestOnlyOwnPodsHideTemplate(t *testing.T) {
@@ -51,6 +53,31 @@ func TestOnlyOwnPodsHideTemplate(t *testing.T) {
 		}
 		if wantNote := c.podOwner == "Job report-unreadable"; (len(notes) > 0) != wantNote {
 			t.Errorf("%s beside a pod of %q: notes = %q, want a note = %t", c.controller, c.podOwner, notes, wantNote)
+		}
+	}
+}
+
+func TestRestartOfStatefulSetIsAnnounced(t *testing.T) {
+	for strategy, want := range map[string]bool{
+		`{}`:                                true,
+		`{"rollingUpdate":{"partition":0}}`: true,
+		`{"rollingUpdate":{"partition":2}}`: true,
+		`{"rollingUpdate":{"partition":3}}`: false,
+		`{"type":"OnDelete"}`:               false,
+	} {
+		getOwner := fakeObjectGetter(map[string]string{"StatefulSet.v1.apps web": fmt.Sprintf(
+			`{"kind":"StatefulSet","apiVersion":"apps/v1","metadata":{"name":"web","namespace":"shop"},
+			"spec":{"replicas":3,"updateStrategy":%s,"template":{"metadata":{}}}}`, strategy)})
+		sn := shopNamespaceState(t, "")
+		for _, percent := range []int{100, 0} {
+			sn.getObject = getOwner
+			steps, notes, err := Apply(sn,
+				DedicatedWaypointOptions{ServiceAccount: "web", TrafficType: "workload", TrafficPercent: percent})
+			testutil.NoError(t, err)
+			if got := strings.Contains(fmt.Sprint(notes), "the pods will restart"); got != want {
+				t.Errorf("%s, %d%%: got the notes %q, want a restart = %t", strategy, percent, notes, want)
+			}
+			sn = stateAfterSteps(t, sn, steps)
 		}
 	}
 }
