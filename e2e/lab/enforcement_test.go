@@ -113,7 +113,7 @@ func (mt *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *tes
 		{"canary 50%" + commonFlags, false},
 		{"canary 0%" + commonFlags, false},
 		{"canary 0%" + commonFlags, false},
-		{"apply --image " + WaypointImage + commonFlags, false},
+		{"apply --canary 100% --image " + WaypointImage + commonFlags, false},
 		{"apply --name second --canary 30% --image " + WaypointImage + commonFlags, false},
 		// This is the Service's primary waypoint, while the second waypoint
 		// gets a percentage of the traffic.

@@ -212,7 +212,7 @@ func (p *printedCommandsTest) testPlans(ctx context.Context, t *testing.T) {
 		out := p.run(ctx, t, "waypoint canary 0%"+account, "2")
 		p.run(ctx, t, hintedCommand(t, out, "label")+" && waypoint canary 0%"+account, "0")
 	})
-	p.run(ctx, t, "waypoint apply --for all --image "+WaypointImage+account+toShell, "0")
+	p.run(ctx, t, "waypoint apply --canary 100% --for all --image "+WaypointImage+account+toShell, "0")
 	p.run(ctx, t, pods, "0", "use-waypoint=default-waypoint")
 	p.expectWaypoint(ctx, t, "default-waypoint")
 

@@ -40,6 +40,7 @@ const HeadlessHint = "If it needs no waypoint, as a database may not, label it "
 type repair struct {
 	DedicatedWaypointOptions
 	usesCanaryCommand bool // "waypoint apply" rejects a Gateway that istiod does not manage
+	isAtZero          bool // without --canary, "waypoint apply" would move nothing
 }
 
 // newRepair returns the repair of the waypoint w. An empty trafficType keeps that
@@ -60,7 +61,11 @@ func (sn *Snapshot) newRepair(w waypointRef, account, trafficType string) repair
 			break
 		}
 	}
-	return repair{DedicatedWaypointOptions: options, usesCanaryCommand: g.isManualGateway()}
+	return repair{
+		DedicatedWaypointOptions: options,
+		usesCanaryCommand:        g.isManualGateway(),
+		isAtZero:                 slices.Contains(sn.accountsAtZero(w), account),
+	}
 }
 
 // isSplit reports whether a waypoint with the given percentage of a Service's
@@ -71,7 +76,7 @@ func isSplit(percent int) bool { return percent > 0 && percent < 100 }
 func (r *repair) args(namespace string) []string {
 	percent := fmt.Sprintf("%d%%", r.TrafficPercent)
 	args := []string{"apply"}
-	if isSplit(r.TrafficPercent) {
+	if isSplit(r.TrafficPercent) || r.isAtZero {
 		args = append(args, "--canary", percent)
 	}
 	if r.TrafficType != "service" {

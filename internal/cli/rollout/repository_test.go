@@ -240,7 +240,10 @@ func (r *repository) deploy(key string) {
 
 // settle does the work of the controllers, and writes managedFields.
 func (r *repository) settle() {
-	maps.DeleteFunc(r.live, func(_ string, o jsonObject) bool { return o["kind"] == "Pod" })
+	maps.DeleteFunc(r.live, func(_ string, o jsonObject) bool {
+		gateway := stringAt(o, "metadata", "labels", gatewayNameLabel)
+		return o["kind"] == "Pod" || (gateway != "" && r.live["Gateway shop/"+gateway] == nil)
+	})
 	cluster := &scenario{t: r.t, objects: r.live}
 	run := func(format string, args ...any) { cluster.run(strings.Fields(fmt.Sprintf(format, args...))) }
 	for _, key := range slices.Sorted(maps.Keys(r.live)) {
@@ -251,6 +254,7 @@ func (r *repository) settle() {
 			run("patch %s {PROGRAMMED}", key)
 			run("patch Pod shop/%s-0 {spec: {serviceAccountName: %[1]s, containers: [{name: istio-proxy}]}, RUNNING}", name)
 			run("label Pod shop/%s-0 %s=%[1]s istio.io/dataplane-mode=none", name, gatewayNameLabel)
+			run("label Service shop/%s %s=%[1]s gateway.istio.io/managed=istio.io-mesh-controller", name, gatewayNameLabel)
 		case o["kind"] == "Deployment" && lookupPath(o, "spec", "replicas") != 0.0:
 			run("patch Pod shop/%s-0 %s", name, encodeJSON(objectAt(o, "spec", "template")))
 			run("patch Pod shop/%s-0 {metadata: {ownerReferences: [{kind: Deployment, apiVersion: apps/v1, name: %[1]s}]}, RUNNING}", name)
@@ -351,6 +355,9 @@ func (r *repository) execute(p commandPlan) {
 			if !keepsOwners && after[f] != "" {
 				r.kubectlOwns[f] = true
 			}
+		}
+		if step.StdinManifest != "" { // the next steps wait for istiod
+			r.settle()
 		}
 	}
 	r.settle()
