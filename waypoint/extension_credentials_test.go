@@ -103,7 +103,8 @@ func goFailures(all map[string]extensionFailure) {
 		})
 	}
 	for _, name := range []string{"X-Echo", http.TrailerPrefix + "X-Echo"} {
-		middleware("invalid "+name, "set an invalid x-echo", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		const want = "set an invalid x-echo"
+		middleware("invalid "+name, want, func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			w.Header().Set(name, r.Header.Get("X-Secret")+"\n")
 			next.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
 		})

@@ -254,7 +254,8 @@ func (r *repository) settle() {
 			run("patch %s {PROGRAMMED}", key)
 			run("patch Pod shop/%s-0 {spec: {serviceAccountName: %[1]s, containers: [{name: istio-proxy}]}, RUNNING}", name)
 			run("label Pod shop/%s-0 %s=%[1]s istio.io/dataplane-mode=none", name, gatewayNameLabel)
-			run("label Service shop/%s %s=%[1]s gateway.istio.io/managed=istio.io-mesh-controller", name, gatewayNameLabel)
+			run("label Service shop/%s %s=%[1]s gateway.istio.io/managed=istio.io-mesh-controller",
+				name, gatewayNameLabel)
 		case o["kind"] == "Deployment" && lookupPath(o, "spec", "replicas") != 0.0:
 			run("patch Pod shop/%s-0 %s", name, encodeJSON(objectAt(o, "spec", "template")))
 			run("patch Pod shop/%s-0 {metadata: {ownerReferences: [{kind: Deployment, apiVersion: apps/v1, name: %[1]s}]}, RUNNING}", name)

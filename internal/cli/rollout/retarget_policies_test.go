@@ -45,8 +45,10 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 	}
 	// At 0% no traffic moves, so no policy needs to be retargeted.
 	o.TrafficPercent = 0
-	if steps, _, err = Apply(sn, o); err != nil || mutatingCommands(steps) != "apply -f -" {
-		t.Errorf("Apply() = %v\n%s\nwant only \"apply -f -\"", err, mutatingCommands(steps))
+	const onlyWaypoint = "apply -f -\n" +
+		"annotate service cart-waypoint -n shop --overwrite gowaypoint.io/accounts-at-zero-percent=cart"
+	if steps, _, err = Apply(sn, o); err != nil || mutatingCommands(steps) != onlyWaypoint {
+		t.Errorf("Apply() = %v\n%s\nwant only:\n%s", err, mutatingCommands(steps), onlyWaypoint)
 	}
 }
 
