@@ -107,6 +107,17 @@ func (facts *MissingFacts) add(f Fact, values []string) {
 	}
 }
 
+// TestsPodAddress reports whether a policy of p tests the address of p's own pod. It returns
+// false if the policies are invalid.
+func (e *Evaluator) TestsPodAddress(p *Proxy) bool {
+	rules, err := e.CompiledRulesForProxy(p)
+	if err != nil || p.Enforcer == istio.ByWaypoint {
+		return false
+	}
+	isAddress := func(c dnf.Constraint) bool { return c.Attribute.Kind == dnf.DestinationIP }
+	return slices.ContainsFunc(e.constraintsAt(&ProxyResult{Proxy: p, Rules: rules}), isAddress)
+}
+
 // constraintsAt returns the conditions on facts in the policies of the proxy of r.
 func (e *Evaluator) constraintsAt(r *ProxyResult) []dnf.Constraint {
 	if !r.Rules.hasConstraints {

@@ -270,3 +270,20 @@ func TestRuleOnPodAddress(t *testing.T) {
 	cases = append(cases, commandCase{"cluster", nil, "check --source web/front --for " + service + cluster, exitOK, "ALLOW"})
 	runCommandCases(t, cases)
 }
+
+func TestDiffProvesNothingAboutPodAddress(t *testing.T) {
+	allow := func(target, block string) string {
+		return waypointMesh() + policyYAML("p", target+", rules: [{when: [{key: destination.ip, values: ["+block+"]}]}]")
+	}
+	edit := func(before, after string) map[string]string {
+		return map[string]string{"a.yaml": before, "b.yaml": after}
+	}
+	atPods := allow(cartSelector, "10.1.0.0/16")
+	const diff, uncompared = "diff a.yaml b.yaml", "their addresses were not compared"
+	runCommandCases(t, []commandCase{
+		{"edited block", edit(atPods, allow(cartSelector, "10.0.0.0/8")), diff, exitError, uncompared},
+		{"removed denial", edit(atPods+policyYAML("none", cartSelector+denyAllSpec), atPods), diff, exitError, uncompared},
+		{"no edit", edit(atPods, atPods), diff, exitOK, "no changes"},
+		{"at a waypoint", edit(allow(cartTargetRef, "10.1.0.0/16"), allow(cartTargetRef, "10.0.0.0/8")), diff, exitDenied, "!" + uncompared},
+	})
+}
