@@ -134,3 +134,23 @@ func TestRedactMetadataOfAnyType(t *testing.T) {
 		}
 	}
 }
+
+func TestRedactTypedStructOfUnknownType(t *testing.T) {
+	parse := func(text string) *udpav1.TypedStruct {
+		s := &udpav1.TypedStruct{}
+		text = `{"type_url":"type.googleapis.com/example.Filter","value":` + text + `}`
+		testutil.NoError(t, protojson.Unmarshal([]byte(text), s))
+		return s
+	}
+	const stats = `{"reporter":"SERVER_GATEWAY","metrics":[{"dimensions":{"host":"request.host"}}]}`
+	for value, want := range map[string]string{
+		`{"db":{"user":"ann","password":"hunter22"}}`: `{"db":{"user":"ann","password":"[redacted]"}}`,
+		stats: stats,
+	} {
+		got := &udpav1.TypedStruct{}
+		testutil.NoError(t, redactResource(testutil.Any(parse(value))).UnmarshalTo(got))
+		if !proto.Equal(got, parse(want)) {
+			t.Errorf("%s is dumped as %s, want %s", value, protojson.MarshalOptions{}.Format(got), want)
+		}
+	}
+}
