@@ -143,20 +143,6 @@ type responseState struct {
 	invalidHeader string
 }
 
-// headerWithoutTrailers returns the headers that the middleware has set. The caller
-// must not modify them.
-func (s *responseState) headerWithoutTrailers() http.Header {
-	isTrailer := func(key string, _ []string) bool { return strings.HasPrefix(key, http.TrailerPrefix) }
-	for key, values := range s.header {
-		if isTrailer(key, values) {
-			h := maps.Clone(s.header)
-			maps.DeleteFunc(h, isTrailer)
-			return h
-		}
-	}
-	return s.header
-}
-
 // mayBeTruncated reports whether the middleware's response may be an incomplete
 // copy of the upstream's. After a cut, only a status that is not a success and
 // differs from the upstream's shows that the response is the middleware's own.
@@ -208,7 +194,10 @@ func (c *call) localReply() filter.Reply {
 	if r.Status < http.StatusOK {
 		r.Status = http.StatusOK
 	}
-	return c.middleware.replyWithHeaders(r, c.headerWithoutTrailers())
+	// A local reply has no trailers, but is complete before its headers are sent.
+	h := c.trailers()
+	maps.Copy(h, c.headerWithoutTrailers())
+	return c.middleware.replyWithHeaders(r, h)
 }
 
 // replyWithHeaders returns r with the headers in h, except for those that control
@@ -385,16 +374,14 @@ func (b *middlewareResponseBody) finish() error {
 	if b.trailer != nil {
 		return io.EOF
 	}
-	for key, values := range c.header {
-		if trailer, ok := strings.CutPrefix(key, http.TrailerPrefix); ok {
-			if b.trailer == nil {
-				b.trailer = &header.Fields{}
-			}
-			if name := appendHeaders(b.trailer, strings.ToLower(trailer), values); name != "" {
-				b.trailer = nil // another Read must fail too
-				c.recordInvalidHeader(name)
-				return new(c.middleware.failedChangeReply(invalidChange(name)))
-			}
+	for key, values := range c.trailers() {
+		if b.trailer == nil {
+			b.trailer = &header.Fields{}
+		}
+		if name := appendHeaders(b.trailer, strings.ToLower(key), values); name != "" {
+			b.trailer = nil // another Read must fail too
+			c.recordInvalidHeader(name)
+			return new(c.middleware.failedChangeReply(invalidChange(name)))
 		}
 	}
 	return io.EOF
