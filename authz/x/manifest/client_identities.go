@@ -62,14 +62,13 @@ func (ni *nameIndex) addPod(pod *documentNode, w parsedWorkload) {
 	for _, item := range status.memberValue("podIPs").elements() {
 		addresses = append(addresses, item.stringField("ip"))
 	}
-	for i, text := range addresses {
+	workload := workloadObject(w.Namespace, w.Name)
+	for _, text := range addresses {
 		ip, err := netip.ParseAddr(text)
 		if err != nil {
 			continue // The pod has no address yet.
 		}
-		if workload := workloadObject(w.Namespace, w.Name); i == 0 {
-			ni.podIPs[workload] = append(ni.podIPs[workload], ip)
-		}
+		ni.podIPs[workload] = append(ni.podIPs[workload], ip)
 		if other, ok := ni.podsByIP[ip]; !ok {
 			ni.podsByIP[ip] = &w
 		} else if other != nil && (other.Namespace != w.Namespace || other.ServiceAccount != w.ServiceAccount) {
@@ -114,7 +113,7 @@ func (s *Set) PrincipalOfPodWithIP(address netip.Addr) string {
 	return s.Principal(w.Namespace, w.ServiceAccount)
 }
 
-// PodIPs returns the primary addresses of the Pods of w that are in the input. The
+// PodIPs returns the addresses of the Pods of w that are in the input. The
 // result may repeat an address, and must not be modified.
 func (s *Set) PodIPs(w *istio.Workload) []netip.Addr {
 	return s.resources.trafficPeers.podIPs[workloadObject(w.Namespace, w.Name)]

@@ -216,6 +216,8 @@ func TestRuleOnPodAddress(t *testing.T) {
 		return fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: shop, labels: {app: cart, id: %[1]s}}, "+
 			"spec: {containers: [{name: app}]}, status: {podIP: '%s'}}\n", name, ip)
 	}
+	dualStack := strings.Replace(pod("a", "10.1.0.7"), "podIP:", "podIPs: [{ip: 10.1.0.7}, {ip: 'fd00::7'}], podIP:", 1)
+	denyBoth := strings.Replace(deny, "10.1.0.0/16", "10.1.0.0/16, 'fd00::/64'", 1)
 	only := func(name, ip string) string {
 		return policyYAML(name, "selector: {matchLabels: {id: "+name+"}}, rules: [{when: [{key: destination.ip, values: ["+ip+"]}]}]")
 	}
@@ -236,6 +238,8 @@ func TestRuleOnPodAddress(t *testing.T) {
 		{"denied pod", ambient + pod("a", "10.1.0.7") + deny, service, "", "deny"},
 		{"pods that agree", ambient + pod("a", "10.1.0.7") + pod("b", "10.1.0.8") + allow, service, "", "allow"},
 		{"pods that differ", ambient + pod("a", "10.1.0.7") + pod("b", "10.2.0.7") + allow, service, "", missing},
+		{"one address of two denied", ambient + dualStack + deny, service, "", missing},
+		{"both addresses denied", ambient + dualStack + denyBoth, service, "", "deny"},
 		{"one pod without an address", ambient + pod("a", "10.1.0.7") + pod("b", "") + allow, service, "", missing},
 		{
 			"a policy for each pod",
