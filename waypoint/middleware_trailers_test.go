@@ -32,7 +32,8 @@ func TestMiddlewareTrailers(t *testing.T) {
 	client := m.newHBONEClient("sleep").http2Client(httpServiceAddr)
 
 	for _, path := range []string{"/hello/forwarded", "/hello/own"} {
-		resp := testutil.Must(client.Get("http://helloworld" + path))
+		resp, err := client.Get("http://helloworld" + path)
+		testutil.NoError(t, err)
 		body := testutil.Must(io.ReadAll(resp.Body))
 		testutil.NoError(t, resp.Body.Close())
 		got := resp.Trailer
