@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/pacing"
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -159,6 +160,7 @@ type compilation struct {
 	resources           *Resources
 	commonSettingsCache *compiledSettingsCache
 	internalListeners   map[string]resolvedInternalListener // by internal listener name
+	pacer               pacing.Pacer
 }
 
 func (c *Compiler) newResourceGraph(res *Resources) *compilation {
@@ -200,6 +202,7 @@ func (co *compilation) compileClusters(changed Changes) map[string]*compiled.Clu
 	}
 	all := maps.Clone(co.latestConfig.Clusters) // requests are reading the old map
 	for _, name := range co.changedClusterNames {
+		co.pacer.Step()
 		if _, ok := co.resources.Clusters[name]; ok {
 			all[name] = co.compileCluster(name)
 		} else {

@@ -153,6 +153,7 @@ func (c *listenerCompiler) compileChains(fields []rawChain) {
 	}
 	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
 	for i := range fields {
+		c.comp.pacer.Step()
 		raw := fields[i].messageBytes()
 		last := before.findByKey(chainName(raw))
 		ch := last
