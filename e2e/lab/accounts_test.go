@@ -367,8 +367,10 @@ func (a *accountTest) onlyAccounts() {
 func (a *accountTest) statefulSet() {
 	a.run(`enroll all; guard waypoint; app db StatefulSet; expose db ", clusterIP: None"; own db --for all; k rollout status statefulset/db`, 0)
 	a.await("pod/db-0", enforced)
-	if out := a.run("IMAGE=$NEXT own db", 2, "pass --for all"); strings.Contains(out, "delete the policies") {
-		a.t.Error("apply without --for advises deleting the policies")
+	a.run("IMAGE=$NEXT own db", 0) // keeps the traffic type
+	a.await("pod/db-0", enforced)
+	if out := a.run("own db --for service", 2, "pass --for all"); strings.Contains(out, "delete the policies") {
+		a.t.Error("apply with a narrower --for advises deleting the policies")
 	}
 	a.run("guard waypoint", 0)
 	a.await("pod/db-0", unenforced)
