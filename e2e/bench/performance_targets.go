@@ -52,7 +52,7 @@ func PerformanceTargets() []PerformanceTarget {
 		newLatencyTarget("P99 latency with updates, 50 Services", ScenarioDisturbed, p99Millis),
 		newLatencyTarget("P99.9 latency with updates, 50 Services", ScenarioDisturbed, p999Millis),
 		newLatencyTarget("P99 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p99Millis),
-		// The P99.9 of that scenario has no target. With one CPU, it is a known loss to Envoy.
+		newLatencyTarget("P99.9 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p999Millis),
 		newLatencyTarget("P99.9 latency with updates, two CPUs", ScenarioDisturbedTwoCPUs, p999Millis),
 		{
 			Description:     "CPU in the scenario with the highest ratio, with default keys",
