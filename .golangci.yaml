@@ -65,6 +65,7 @@ linters:
             - github.com/gowaypoint/gowaypoint/internal/istioname
             - github.com/gowaypoint/gowaypoint/internal/lazyregexp
             - github.com/gowaypoint/gowaypoint/internal/plural
+            - github.com/gowaypoint/gowaypoint/internal/redact
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
@@ -93,11 +94,11 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/telemetry
-            - github.com/gowaypoint/gowaypoint/authz/x/redact
             - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch
             - github.com/gowaypoint/gowaypoint/internal/configwarning
             - github.com/gowaypoint/gowaypoint/internal/istioname
             - github.com/gowaypoint/gowaypoint/internal/pacing
+            - github.com/gowaypoint/gowaypoint/internal/redact
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
@@ -131,7 +132,6 @@ linters:
             - github.com/gowaypoint/gowaypoint/authz/x/jwtrule$
             - github.com/gowaypoint/gowaypoint/authz/x/query$
             - github.com/gowaypoint/gowaypoint/authz/x/reasontext$
-            - github.com/gowaypoint/gowaypoint/authz/x/redact$
             - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch$
           deny:
             - pkg: github.com/gowaypoint/gowaypoint/authz/x

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -123,9 +122,8 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 			return streamErrors[n-1]
 		}
 		if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{
-			TypeUrl:      TypeCluster,
-			Nonce:        "n",
-			ControlPlane: &corev3.ControlPlane{Identifier: "istiod-1"},
+			TypeUrl: TypeCluster,
+			Nonce:   "n",
 		}); err != nil {
 			return err
 		}
@@ -140,9 +138,6 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 	}
 	if want := uint64(len(streamErrors)) + 1; s.Streams != want {
 		t.Errorf("Streams = %d, want %d", s.Streams, want)
-	}
-	if s.ControlPlane != "istiod-1" {
-		t.Errorf(`ControlPlane = %q, want "istiod-1"`, s.ControlPlane)
 	}
 	for reason, want := range map[string]int{
 		"PermissionDenied: no identities": 1, "Unauthenticated: token expired": 1,

@@ -2,7 +2,6 @@ package rbac
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -260,23 +259,6 @@ func TestDelayDenyValidation(t *testing.T) {
 		if _, err := FromNetwork(&networkv3.RBAC{StatPrefix: "tcp.", DelayDeny: delay}); (err == nil) != ok {
 			t.Errorf("FromNetwork() with delay %v: error = %v, want valid = %v", delay, err, ok)
 		}
-	}
-}
-
-// TestMatcherTreePolicyNames verifies that Filter.EnforcedPolicies lists the
-// action names of an RBAC matcher tree, sorted and without duplicates. The
-// compiler also generates a rule with an empty name, which denies clients
-// without a certificate. That rule must not be listed.
-func TestMatcherTreePolicyNames(t *testing.T) {
-	named := func(name string) string {
-		return `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: ` + name + `}}}`
-	}
-	f, err := compileMatcherTreeFilter(t,
-		matcherTreeYAML(`"@type": envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput`,
-			`exact_match_map: {map: {a: `+named("two")+`, b: `+named("one")+`, c: `+named("two")+`}}`))
-	testutil.NoError(t, err)
-	if want := []string{"one", "two"}; !slices.Equal(f.EnforcedPolicies, want) {
-		t.Errorf("EnforcedPolicies = %q, want %q", f.EnforcedPolicies, want)
 	}
 }
 

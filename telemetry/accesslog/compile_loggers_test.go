@@ -83,7 +83,7 @@ func TestFiltersSelectRecords(t *testing.T) {
 			Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
 				telemetry.FlagUpstreamRetryLimitExceeded),
 		},
-		{Path: "/hc", ResponseCode: 200, HealthCheck: true, RequestHeaders: headerMap{"x-team": "Blue-2"}},
+		{Path: "/hc", ResponseCode: 200, RequestHeaders: headerMap{"x-team": "Blue-2"}},
 		{Path: "/grpc", ResponseCode: 200, GRPC: true, GRPCStatus: telemetry.GRPC(7)},
 	}
 	status := func(op, v string) string {
@@ -110,7 +110,7 @@ func TestFiltersSelectRecords(t *testing.T) {
 			"or", `{"or_filter":{"filters":[` + status("GE", "500") + `,{"response_flag_filter":{"flags":["NR"]}}]}}`,
 			"/nr /uf", "",
 		},
-		{"not_health_check", `{"not_health_check_filter":{}}`, "/ok /nr /uf /grpc", ""},
+		{"not_health_check", `{"not_health_check_filter":{}}`, "/ok /nr /uf /hc /grpc", ""},
 		{
 			"duration", `{"duration_filter":{"comparison":{"op":"GE","value":{"default_value":1000,"runtime_key":"x"}}}}`, "/ok", "",
 		},

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/redact"
+	"github.com/gowaypoint/gowaypoint/internal/redact"
 )
 
 // This file redacts the credentials that Envoy's protos do not mark as sensitive.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/notation"
-	"github.com/gowaypoint/gowaypoint/authz/x/redact"
+	"github.com/gowaypoint/gowaypoint/internal/redact"
 )
 
 // mayBeCredential reports whether logs must omit the values of the attribute of

@@ -14,7 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/redact"
+	"github.com/gowaypoint/gowaypoint/internal/redact"
 )
 
 // This file compares a chain's JWT filter with the RequestAuthentications.

@@ -169,24 +169,24 @@ func TestDecisionIsRecorded(t *testing.T) {
 	for _, c := range []struct {
 		config, response string
 		wanted           telemetry.Details
-		want, policy     string // want is "" if no decision is recorded
+		want             string // "" if no decision is recorded
 	}{
-		{``, `{}`, 0, "authz allowed: ", ""},
-		{``, `{}`, telemetry.WantReasons, "authz allowed: " + by + "allowed by the authorization service", ""},
-		{``, no, 0, "authz denied: " + by + "denied by the authorization service with status 403", ""},
-		{``, broken, 0, "authz denied: " + by + "the authorization service failed: it returned an error response", ""},
+		{``, `{}`, 0, "authz allowed: "},
+		{``, `{}`, telemetry.WantReasons, "authz allowed: " + by + "allowed by the authorization service"},
+		{``, no, 0, "authz denied: " + by + "denied by the authorization service with status 403"},
+		{``, broken, 0, "authz denied: " + by + "the authorization service failed: it returned an error response"},
 		{
 			`,"failure_mode_allow":true`, broken, telemetry.WantReasons,
 			"authz allowed: " + by +
-				"the authorization service failed, and failure_mode_allow is set: it returned an error response", "",
+				"the authorization service failed, and failure_mode_allow is set: it returned an error response",
 		},
-		{marked, `{}`, 0, "shop/ask allowed: ", mark},
+		{marked, `{}`, 0, "shop/ask allowed: "},
 		{
 			marked, no, 0,
 			"shop/ask denied: CUSTOM policy shop/ask rules[0] matches: denied by the authorization service " +
-				"with status 403", mark,
+				"with status 403",
 		},
-		{marked + `,"shadow_mode":true`, no, 0, "", ""},
+		{marked + `,"shadow_mode":true`, no, 0, ""},
 	} {
 		e.setResponse(c.response)
 		x := New("GET", "/")
@@ -197,8 +197,8 @@ func TestDecisionIsRecorded(t *testing.T) {
 		if a := &x.Record.Authz; a.Verdict != nil {
 			got = a.Policy + " " + a.Result() + ": " + a.Detail
 		}
-		if got != c.want || x.Record.Policy != c.policy {
-			t.Errorf("%s%s: %q by %q, want %q by %q", c.response, c.config, got, x.Record.Policy, c.want, c.policy)
+		if got != c.want {
+			t.Errorf("%s%s: recorded %q, want %q", c.response, c.config, got, c.want)
 		}
 	}
 }

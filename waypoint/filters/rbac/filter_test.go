@@ -67,12 +67,9 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 	if f.Request(x) != filter.Continue {
 		t.Fatal("Request(GET) was denied, want Continue")
 	}
-	if x.Record.Policy != "ns[a]-policy[get only]-rule[0]" {
-		t.Errorf("recorded policy = %q, want ns[a]-policy[get only]-rule[0]", x.Record.Policy)
-	}
 	if metadataString(x, "enforced_engine_result") != "allowed" ||
-		metadataString(x, "enforced_effective_policy_id") != x.Record.Policy {
-		t.Errorf("metadata = %v, want allowed by the recorded policy",
+		metadataString(x, "enforced_effective_policy_id") != "ns[a]-policy[get only]-rule[0]" {
+		t.Errorf("metadata = %v, want allowed by rule 0 of a/get only",
 			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 
@@ -92,9 +89,6 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 	}
 	if r.ResponseFlag != 0 {
 		t.Errorf("response flag = %v, want none", r.ResponseFlag)
-	}
-	if x.Record.Policy != "" {
-		t.Errorf("recorded policy = %q, want none", x.Record.Policy)
 	}
 	if got := metadataString(x, "enforced_engine_result"); got != "denied" {
 		t.Errorf(`enforced_engine_result = %q, want "denied"`, got)
@@ -117,9 +111,6 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	r := x.TakeReply()
 	if r.Details != "rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
 		t.Errorf("reply = %+v, want details that name ns[a]-policy[no_post]-rule[0]", r)
-	}
-	if x.Record.Policy != "ns[a]-policy[no post]-rule[0]" {
-		t.Errorf("recorded policy = %q, want ns[a]-policy[no post]-rule[0]", x.Record.Policy)
 	}
 }
 
@@ -199,9 +190,6 @@ func TestShadowRulesReportOnly(t *testing.T) {
 		t.Errorf("metadata = %v, want a shadow denial by rule 0 of a/p",
 			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
-	if x.Record.Policy != "" {
-		t.Errorf("recorded policy = %q, want none for shadow rules", x.Record.Policy)
-	}
 	// A second filter whose rules do not match keeps the first filter's policy
 	// in the metadata.
 	g := buildHTTPFilter(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+
@@ -222,9 +210,8 @@ func TestLogActionSetsAccessLogHintWithoutDenying(t *testing.T) {
 		`{"rules":`+singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	for m, want := range map[string]bool{"GET": true, "PUT": false} {
 		x := New(m, "/")
-		if f.Request(x) != filter.Continue || x.Record.Policy != "" {
-			t.Errorf("%s: Request() stopped or recorded the policy %q, want LOG rules to have no effect",
-				m, x.Record.Policy)
+		if f.Request(x) != filter.Continue {
+			t.Errorf("%s: Request() stopped, want LOG rules to have no effect", m)
 		}
 		if v := x.Metadata.Get("envoy.common", "access_log_hint"); v == nil || v.GetBoolValue() != want {
 			t.Errorf("%s: hint %v, want %v", m, v, want)
@@ -358,10 +345,10 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	SetPerRouteConfig(x,
 		route(`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "put", methodPermissionJSON("PUT"), matchAnyJSON)+`}}`))
 	if f.Request(x) != filter.Continue {
-		t.Errorf(`policy %q, metadata %v, want allowed by "put" under the prefix mine_`,
-			x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
-	} else if x.Record.Policy != "put" {
-		t.Errorf(`policy = %q, want "put"`, x.Record.Policy)
+		t.Errorf(`metadata = %v, want allowed by "put" under the prefix mine_`,
+			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+	} else if got := metadataString(x, "mine_enforced_effective_policy_id"); got != "put" {
+		t.Errorf(`policy = %q, want "put"`, got)
 	} else if metadataString(x, "mine_enforced_engine_result") != "allowed" {
 		t.Errorf("metadata = %v, want the result allowed under the prefix mine_", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -74,7 +75,7 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 			break
 		}
 		at += len(name) + len("=")
-		name = unescape(lastName(name))
+		name = pathnorm.Decode(lastName(name))
 		terminators := "&"
 		if queryStart < 0 || at <= queryStart {
 			terminators = "&/;?"
@@ -83,7 +84,7 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 		isCredential := IsCredentialName(lastName(name)) || slices.Contains(tokenParams, name)
 		if !isCredential && decodeValues {
 			// Stopping at the next "=" keeps the cost linear.
-			decoded := unescape(before(rest, "&="))
+			decoded := pathnorm.Decode(before(rest, "&="))
 			hasUserInfo := strings.Contains(decoded, "@") && userInfoPattern().MatchString(decoded)
 			hasJSONMember := strings.Contains(decoded, `":`) && namesCredential(decoded)
 			isCredential = hasUserInfo || hasJSONMember || maskParameters(decoded, tokenParams, false) != decoded
@@ -110,41 +111,6 @@ func before(s, terminators string) string {
 		return s[:end]
 	}
 	return s
-}
-
-// unescape decodes each valid percent-encoding in s. Unlike url.PathUnescape, and
-// like many servers, it keeps a stray "%" and decodes the rest.
-func unescape(s string) string {
-	escapes := strings.Count(s, "%")
-	if escapes == 0 {
-		return s
-	}
-	var decoded strings.Builder
-	decoded.Grow(max(len(s)-2*escapes, 0))
-	for i := 0; i < len(s); i++ {
-		c := s[i]
-		if c == '%' && i+2 < len(s) {
-			if high, low := hexValue(s[i+1]), hexValue(s[i+2]); high >= 0 && low >= 0 {
-				c = byte(high<<4 | low)
-				i += 2
-			}
-		}
-		decoded.WriteByte(c)
-	}
-	return decoded.String()
-}
-
-// hexValue returns the value of a hexadecimal digit, or -1.
-func hexValue(c byte) int {
-	switch {
-	case '0' <= c && c <= '9':
-		return int(c - '0')
-	case 'a' <= c && c <= 'f':
-		return int(c-'a') + 10
-	case 'A' <= c && c <= 'F':
-		return int(c-'A') + 10
-	}
-	return -1
 }
 
 // jwtPrefix starts every JWT. It is the base64 encoding of `{"` and a letter.

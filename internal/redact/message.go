@@ -1,6 +1,10 @@
 package redact
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+)
 
 const (
 	// maxMessageBytes limits the cost of searching a message. Logs show less.
@@ -71,7 +75,7 @@ func (m *Message) removePairs(list, separator string) {
 		}
 		m.removeWords(value)
 		for _, encoded := range [...]string{value, strings.ReplaceAll(value, "+", " ")} {
-			if decoded := unescape(encoded); decoded != value {
+			if decoded := pathnorm.Decode(encoded); decoded != value {
 				m.removeWords(decoded)
 			}
 		}

@@ -3,8 +3,6 @@
 // parameter, neither the request's nor the policy's. Any of them can be a
 // credential, whatever its name. Other outputs keep their values, except for the
 // credentials that this package can recognize.
-//
-// The API of this package may change in any release.
 package redact
 
 import "strings"
