@@ -94,7 +94,7 @@ func (pg *PolicyGenerator) addWorkloadWaypoints(all map[policyTarget]map[request
 	var waypoints []policyTarget
 	for to := range all {
 		svc := pg.findService(to.Object)
-		if svc == nil || len(svc.Selector) == 0 {
+		if svc == nil || len(svc.Selector) == 0 || pg.lacksPodMetrics(to.Object) {
 			continue
 		}
 		for _, w := range pg.Mesh.WorkloadsWithLabels(to.Namespace, svc.Selector) {

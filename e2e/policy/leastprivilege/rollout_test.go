@@ -91,16 +91,17 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	m := startWaypointPod(t, e, "waypoint-6d4f-bbbbb")
 	callEcho(t, m, "sleep")
 	observed("sleep")
-	testutil.NoError(t, e.runAndCheckExitCodeAndOutput(suggest, 0))
+	// This mesh has no ztunnel, so only the waypoint gets a policy.
+	testutil.NoError(t, e.runAndCheckExitCodeAndOutput(suggest, 0, "the pods of Service/default/echo-v1 stay open"))
 	dryRun := e.readFile("policies/shop.yaml")
 	m.Istiod.Apply(dryRun)
-	// This mesh has no ztunnel, so only the policy for the waypoint can become
-	// ready.
+	e.writeFile("pods/policy.yaml", `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: pods, annotations: {istio.io/dry-run: "true"}}
+spec: {selector: {matchLabels: {app: echo}}, rules: [{from: [{source: {principals: [cluster.local/ns/default/sa/waypoint]}}]}]}`)
 	testutil.Eventually(t, "CANNOT TELL", func() error {
-		return e.runAndCheckExitCodeAndOutput(ready, 2, "CANNOT TELL", "no metrics from ztunnel")
+		return e.runAndCheckExitCodeAndOutput(ready+" -f pods/", 2, "CANNOT TELL", "no metrics from ztunnel")
 	})
-	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
-	e.writeFile("policies/shop.yaml", forWaypoint)
 	testutil.Eventually(t, "READY", func() error {
 		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (callers seen: 2)")
 	})

@@ -67,7 +67,7 @@ func TestSuggestReadsCluster(t *testing.T) {
 		`"downstream_remote_address":"10.0.0.2:4000"}`
 	log := func(text string) map[string]string { return oneFile("log", text) }
 	runCommandCases(t, []commandCase{
-		{"shared waypoint", log(call), "suggest log" + pods, exitOK, "- cluster.local/ns/infra/sa/waypoint"},
+		{"shared waypoint", log(call + "\n" + podCallLine(frontPrincipal)), "suggest log" + pods, exitOK, "- cluster.local/ns/infra/sa/waypoint"},
 		{"another team's open Service", log(call), "suggest log" + pods, exitOK, "!ledger"},
 		{"StatefulSet", log(toPods("db")), "suggest log" + pods, exitOK, selects("db")},
 		{"Rollout with two versions", log(toPods("report")), "suggest log" + pods, exitOK, selects("report")},
@@ -95,7 +95,7 @@ func TestRolloutWithCanary(t *testing.T) {
 		revision("cart", "7c"), revision("cart-canary", "8d"),
 	}
 	closed := append(slices.Clone(mesh), policyYAML("back", "selector: {matchLabels: {tier: back}}"))
-	files := oneFile("log", waypointCallLine)
+	files := oneFile("log", waypointCallLine+podCallLine(shopWaypointPrincipal))
 	runCommandCases(t, []commandCase{
 		{"selector", files, "suggest log" + fakeKubectl(t, mesh...), exitOK, "matchLabels:\n      app: cart\n  rules:"},
 		{"pods of the canary", files, "check --for shop/cart-canary --source web/front" + fakeKubectl(t, closed...), exitDenied, "DENY"},

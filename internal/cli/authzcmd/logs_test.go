@@ -68,7 +68,7 @@ func TestReplayAndSuggestWithPodProxyLogs(t *testing.T) {
 		},
 		{"what a sidecar sends is for pods", log(outbound + "}"), "suggest log", exitOK, "!targetRefs:"},
 		{
-			"the waypoint is let in at the pods", log(ztunnelLog(waypoint), withWaypoint), "suggest -f m.yaml log",
+			"the waypoint is let in at the pods", log(ztunnelLog(waypoint)+"\n"+podCallLine(waypoint), withWaypoint), "suggest -f m.yaml log",
 			exitOK, "matchLabels:",
 		},
 		{

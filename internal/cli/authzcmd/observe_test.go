@@ -115,9 +115,11 @@ status: {phase: Succeeded, podIP: 10.244.1.1}
 			`","path":"/cart","upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_remote_address":"10.244.1.1:4000"}` + "\n"
 	}
 	log := tempFile(t, "access.log", strings.Repeat(line("GET"), 50)+line("POST"))
+	metrics := map[string][]string{"waypoint": {tempFile(t, "calls.jsonl", podCallLine(shopWaypointPrincipal))}}
 	for waypoint, direct := range map[string]int{"waypoint": 1, "none": 0} {
 		input := tempFile(t, "mesh.yaml", fmt.Sprintf(mesh, waypoint))
-		policies := tempFile(t, "policies.yaml", expectAuthzOutput(t, 0, "", "suggest", "-f", input, log))
+		suggest := append([]string{"suggest", "-f", input, log}, metrics[waypoint]...)
+		policies := tempFile(t, "policies.yaml", expectAuthzOutput(t, 0, "", suggest...))
 		check := func(code int, target, port, client string) {
 			t.Helper()
 			expectAuthzOutput(t, code, "", "check", "-f", input, "-f", policies, "--for", target, "--port",

@@ -54,7 +54,7 @@ func TestSuggestAdmitsReportedWaypoints(t *testing.T) {
 			"other trust domain", files(labeled, movedCall+podCallLine("corp/ns/shop/sa/cart-waypoint")),
 			suggest + " --trust-domain corp", exitOK, "name: cart-pods-as-seen",
 		},
-		{"no move", files(labeled, waypointCallLine), suggest, exitOK, "name: cart-pods-as-seen"},
+		{"no move", files(labeled, waypointCallLine+fromWaypoint), suggest, exitOK, "name: cart-pods-as-seen"},
 
 		{"ztunnel reports only the waypoint", files(unlabeled, fromWaypoint), suggest, exitOK, open},
 		{"without the Namespace", files(cart, podCallLine(moved)), suggest, exitOK, open},

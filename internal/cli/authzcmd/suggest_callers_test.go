@@ -5,89 +5,60 @@ import (
 	"testing"
 )
 
-// TestSuggestLocksOutNoUnseenCaller verifies that a waypoint's log is not enough for a
-// policy on pods that the input shows other clients of, and that ztunnel's traffic is.
-func TestSuggestLocksOutNoUnseenCaller(t *testing.T) {
-	const toCart = "{backendRefs: [{name: cart, port: 80}]}"
-	namespace := shopNamespaceYAML(useWaypointLabels) + gatewayYAML("waypoint", "istio-waypoint", "")
-	service, pods := serviceYAML("cart", ""), cartDeploymentYAML("")
-	mesh := namespace + service + pods
-	route := httpRouteYAML("public", "name: edge", toCart)
-	second := func(labels, spec string) string {
-		return objectYAML("v1", "Service", "peers", labels, spec+"selector: {app: cart}, ports: [{name: http, port: 80}]")
-	}
-	monitor := func(kind, spec string) string {
-		return objectYAML("monitoring.coreos.com/v1", kind, "metrics", "", spec)
-	}
-	const byApp = "selector: {matchLabels: {app: cart}}"
-	log := waypointLogLine("cart")
-	var cases []missingWaypointCase
-	for _, c := range []struct{ name, mesh, log, caller string }{
-		{"HTTPRoute", mesh + route, log, "gateway shop/edge"},
-		{"GRPCRoute", mesh + strings.Replace(route, "HTTPRoute", "GRPCRoute", 1), log, "gateway shop/edge"},
-		{
-			"VirtualService", mesh + istioYAML("VirtualService", "public", "hosts: ['*'], gateways: [edge], http: [{route: [{destination: {host: cart}}]}]"),
-			log, "gateway shop/edge",
-		},
-		{"route to a second Service", mesh + second("", "") + strings.Replace(route, "name: cart", "name: peers", 1), log, "gateway shop/edge"},
-		{
-			"Ingress", mesh + objectYAML("networking.k8s.io/v1", "Ingress", "public", "", "rules: [{http: {paths: [{backend: {service: {name: cart}}}]}}]"),
-			log, "Ingress/shop/public",
-		},
-		{"load balancer", mesh + second("", "type: LoadBalancer, "), log, "LoadBalancer Service/shop/peers"},
-		{"external IP", mesh + second("", "externalIPs: [192.0.2.1], "), log, "the externalIPs of Service/shop/peers"},
-		{"PodMonitor", mesh + monitor("PodMonitor", byApp), log, "PodMonitor/shop/metrics"},
-		{"ServiceMonitor", mesh + second("app: cart", "") + monitor("ServiceMonitor", byApp), log, "ServiceMonitor/shop/metrics"},
-		{
-			"monitor of all namespaces",
-			mesh + strings.Replace(monitor("PodMonitor", byApp+", namespaceSelector: {any: true}"), "shop", "ops", 1),
-			log, "PodMonitor/ops/metrics",
-		},
-		{
-			"annotated Service",
-			mesh + strings.Replace(second("", ""), "name: peers", "name: peers, annotations: {prometheus.io/scrape: 'true'}", 1),
-			log, "Prometheus",
-		},
-		{"headless Service", mesh + second("", "clusterIP: None, "), log, "the clients of Service/shop/peers"},
-		{"Service without a waypoint", mesh + second("istio.io/use-waypoint: none", ""), log, "the clients of Service/shop/peers"},
-		{"sidecar", mesh + objectYAML("v1", "Pod", "web", "", "containers: [{name: istio-proxy}]"), log, "the sidecar of Workload/shop/web"},
-		{
-			"Prometheus",
-			namespace + service + objectYAML("apps/v1", "Deployment", "cart", "",
-				"template: {metadata: {labels: {app: cart}, annotations: {prometheus.io/scrape: 'true'}}}"),
-			log, "Prometheus",
-		},
-		{
-			"client's log", mesh,
-			log + `{"method":"GET","path":"/a","code":200,"cluster":"outbound|80||cart.shop.svc.cluster.local","principal":"-"}` + "\n",
-			"a sidecar or gateway",
-		},
-		{
-			"client's log without identities", mesh,
-			log + `{"method":"GET","path":"/a","code":200,"cluster":"outbound|80||cart.shop.svc.cluster.local"}` + "\n",
-			"a sidecar or gateway",
-		},
+// TestSuggestClosesPodsOnlyFromMetrics verifies that no log gets the pods behind a waypoint
+// a policy, which would deny the gateways and scrapers that the log cannot show.
+func TestSuggestClosesPodsOnlyFromMetrics(t *testing.T) {
+	const (
+		suggest    = "suggest -f m.yaml log"
+		staysOpen  = "# The pods stay open to clients that call them directly.\n# To close them, pass ztunnel's metrics"
+		closed     = "name: cart-pods-as-seen"
+		noSelector = "!matchLabels"
+		ztunnelLog = `2027-01-05T16:51:27.850000Z info access connection complete src.addr=10.244.0.9:4000 ` +
+			`src.identity="spiffe://` + shopWaypointPrincipal + `" dst.addr=10.244.0.8:15008 dst.hbone_addr=10.244.0.8:8080 ` +
+			`dst.service="cart.shop.svc.cluster.local" dst.workload="cart-0" dst.namespace="shop" direction="inbound"` + "\n"
+	)
+	namespace := shopNamespaceYAML(useWaypointLabels)
+	cart := serviceYAML("cart", "") + cartDeploymentYAML("")
+	mesh := namespace + gatewayYAML("waypoint", "istio-waypoint", "") + cart
+	forWorkloads := shopNamespaceYAML(useWaypointLabels) + gatewayYAML("waypoint", "istio-waypoint", "istio.io/waypoint-for: all") + cart
+	route := httpRouteYAML("public", "name: edge", "{backendRefs: [{name: cart, port: 80}]}")
+	peers := objectYAML("v1", "Service", "peers", "istio.io/use-waypoint: none", "selector: {app: cart}, ports: [{name: http, port: 80}]")
+	orders := objectYAML("v1", "Service", "orders", "", "selector: {app: orders}, ports: [{name: http, port: 80}]")
+	admitsWaypoint := policyYAML("pods", cartSelector+", rules: [{from: [{source: {principals: ["+shopWaypointPrincipal+"]}}]}]")
+	log, metrics := waypointLogLine("cart"), podCallLine(shopWaypointPrincipal)
+	gatewayLog := clusterLogLine("outbound|80||cart.shop.svc.cluster.local", 200)
+	moved := strings.Replace(waypointCallLine, "shop/waypoint", "shop/cart-waypoint", 1)
+	files := func(mesh, log string) map[string]string { return map[string]string{"m.yaml": mesh, "log": log} }
+
+	var cases []commandCase
+	for _, c := range []struct{ name, mesh, log string }{
+		{"the waypoint's log", mesh, log},
+		{"the waypoint's metrics", mesh, waypointCallLine},
+		{"an ingress gateway", mesh + route, log},
+		{"ztunnel's log", mesh + route, log + ztunnelLog},
+		{"a gateway's log", mesh, log + gatewayLog},
+		{"ztunnel's log for a second Service", mesh + peers, log + strings.Replace(ztunnelLog, `"cart.`, `"peers.`, 1)},
+		{"ztunnel's log without the Service", namespace, log + ztunnelLog},
+		{"ztunnel's log without the Namespace", cart, log + ztunnelLog},
 	} {
 		cases = append(cases,
-			missingWaypointCase{c.name, c.mesh, c.log, "", exitError, c.caller},
-			missingWaypointCase{c.name + " with ztunnel", c.mesh, c.log + podCallLine(frontPrincipal), "", exitOK, "name: cart-pods-as-seen"})
+			commandCase{c.name + " leaves the pods open", files(c.mesh, c.log), suggest, exitOK, staysOpen},
+			commandCase{c.name + " selects no pods", files(c.mesh, c.log), suggest, exitOK, noSelector})
 	}
-	moved := strings.Replace(waypointCallLine, "shop/waypoint", "shop/cart-waypoint", 1)
-	runMissingWaypointCases(t, "suggest", append(cases, []missingWaypointCase{
-		{"another waypoint", mesh, moved, "", exitError, `would deny the waypoint "shop/cart-waypoint"`},
-		{"no other client", mesh, log, "", exitOK, "name: cart-pods-as-seen"},
-		{"ztunnel's pod", mesh + objectYAML("v1", "Pod", "ztunnel", "app: ztunnel", "containers: [{name: istio-proxy}]"), log, "", exitOK, "name: cart-pods-as-seen"},
-		{"monitor of other pods", mesh + monitor("PodMonitor", "selector: {matchLabels: {app: web}}"), log, "", exitOK, "name: cart-pods-as-seen"},
-		{
-			"monitor of another namespace", mesh + monitor("PodMonitor", byApp+", namespaceSelector: {matchNames: [web]}"),
-			log, "", exitOK, "name: cart-pods-as-seen",
-		},
-		{"mesh route", mesh + httpRouteYAML("r", "kind: Service, group: '', name: cart", toCart), log, "", exitOK, "name: cart-pods-as-seen"},
-		{
-			"gateway that uses the waypoint", namespace + withLabel(service, "istio.io/ingress-use-waypoint: 'true'") + pods + route,
-			log, "", exitOK, "name: cart-pods-as-seen",
-		},
+	runCommandCases(t, append(cases, []commandCase{
+		{"JSON", files(mesh, log), suggest + " -o json", exitOK, `"podsOpen": true`},
+		{"a waypoint for workloads", files(forWorkloads, log), suggest, exitOK, "!kind: Gateway"},
+		{"pods that are already closed", files(mesh+admitsWaypoint, log), suggest, exitOK, "!stay open"},
+		{"metrics of other pods", files(mesh+orders, log+strings.ReplaceAll(metrics, `"cart`, `"orders`)), suggest, exitOK, staysOpen},
+
+		{"ztunnel's metrics", files(mesh+route, log+metrics), suggest, exitOK, closed},
+		{"metrics for a second Service", files(mesh+peers, log+strings.Replace(metrics, `"cart.`, `"peers.`, 1)), suggest, exitOK, closed},
+		{"metrics with a waypoint for workloads", files(forWorkloads, log+metrics), suggest, exitOK, "kind: Gateway"},
 	}...))
+	runMissingWaypointCases(t, "suggest", []missingWaypointCase{
+		{"only ztunnel's log", mesh, ztunnelLog, "", exitError, "1 request: no log shows all clients of the pods"},
+		{"another waypoint", mesh, moved + metrics, "", exitError, `would deny the waypoint "shop/cart-waypoint"`},
+	})
 }
 
 func TestSuggestDeniesNoServedRequest(t *testing.T) {

@@ -118,6 +118,7 @@ func TestSuggestAsksForTrustDomain(t *testing.T) {
 	mesh := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "") + cartDeploymentYAML("")
 	from := func(client string) string { return strings.Replace(waypointLogLine("cart"), frontPrincipal, client, 1) }
 	corpLog, defaultLog := from("corp.example/ns/web/sa/front"), from(frontPrincipal)
+	withMetrics := corpLog + podCallLine("corp.example/ns/web/sa/front")
 	corpPolicy := policyYAML("pods", cartSelector+admitting("corp.example/ns/shop/sa/waypoint"))
 	runMissingWaypointCases(t, "suggest", []missingWaypointCase{
 		{"log", mesh, corpLog, "", exitError, asks},
@@ -126,9 +127,9 @@ func TestSuggestAsksForTrustDomain(t *testing.T) {
 		{"policy", mesh + corpPolicy, defaultLog, "", exitError, asks},
 		{"invalid flag", mesh, corpLog, "--trust-domain spiffe://corp.example", exitError, "invalid --trust-domain"},
 
-		{"flag", mesh, corpLog, "--trust-domain corp.example", exitOK, "- corp.example/ns/shop/sa/waypoint"},
-		{"only federated clients", mesh, corpLog, "--trust-domain cluster.local", exitOK, "- " + shopWaypointPrincipal},
-		{"MeshConfig", mesh + "---\nmeshConfig: {trustDomain: corp.example}\n", corpLog, "", exitOK, "- corp.example/ns/shop/sa/waypoint"},
+		{"flag", mesh, withMetrics, "--trust-domain corp.example", exitOK, "- corp.example/ns/shop/sa/waypoint"},
+		{"only federated clients", mesh, withMetrics, "--trust-domain cluster.local", exitOK, "- " + shopWaypointPrincipal},
+		{"MeshConfig", mesh + "---\nmeshConfig: {trustDomain: corp.example}\n", withMetrics, "", exitOK, "- corp.example/ns/shop/sa/waypoint"},
 	})
 }
 
