@@ -40,7 +40,8 @@ type Decision struct {
 	// allowed.
 	Details string `json:"details,omitempty"`
 	// Reading is the interpretation of the request that is denied or logged, if the
-	// request as it was sent is not. It is otherwise nil. See [Request].CheckReadings.
+	// request as it was sent is not. It is otherwise nil. See [Request].CheckReadings
+	// and [Request].CheckCallerAddress.
 	Reading *Reading `json:"reading,omitempty"`
 }
 

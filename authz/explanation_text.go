@@ -30,7 +30,7 @@ func (x ChainExplanation) String() string {
 		text = "ALLOW: "
 	}
 	if r := x.Verdict.Reading; r != nil {
-		text += notation.Reading(r.Path, r.Host) + ": "
+		text += r.String() + ": "
 	}
 	if v := &x.Verdict; v.awaitsProvider() {
 		custom := PolicyExplanation{Policy: v.Policy, Source: v.Source}

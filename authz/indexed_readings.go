@@ -52,13 +52,20 @@ func (c *attributeCache) addPathReadings(v *requestAttributeValues, e *requestEv
 	case e.scope == noReadings && !e.policySet.hasOtherSpellings:
 	case e.scope != oneReading:
 		v.noneOneOrMany = valueWithReadings
-	case e.reading.ignoresSpelling && e.policySet.grantsByPath:
+	case e.reading.isUnknown:
+		v.noneOneOrMany = unknownValue
+	case e.reading.grantsAnySpelling:
 		v.noneOneOrMany = ambiguousValue // such clauses are filed only as they are written
 	default:
 		start := len(c.multiValueBuffer)
 		c.multiValueBuffer = append(c.multiValueBuffer, v.firstValue, e.reading.Path+query)
-		c.appendSpellings(e.reading.Path, query)
-		c.appendSpellings(e.reading.comparable, query)
+		if e.reading.untrimmed != "" {
+			c.multiValueBuffer = append(c.multiValueBuffer, e.reading.untrimmed+query)
+		}
+		if e.policySet.restrictsByPath {
+			c.appendSpellings(e.reading.Path, query)
+			c.appendSpellings(e.reading.comparable, query)
+		}
 		c.storeUnique(v, start)
 	}
 }
@@ -71,16 +78,19 @@ func (c *attributeCache) collectPathReadings(v *requestAttributeValues, e *reque
 		v.noneOneOrMany = singleValue
 		return
 	}
+	if p.readings != nil && p.readings.isUnknown() {
+		v.noneOneOrMany = ambiguousValue
+		return
+	}
 	start := len(c.multiValueBuffer)
 	if p.spelling == pathnorm.Complex || !isOnlyPath || e.policySet.grantsByPath {
 		c.multiValueBuffer = append(c.multiValueBuffer, v.firstValue)
 	}
 	c.appendSpellings(p.path, query)
-	if p.comparable != p.path {
-		c.appendSpellings(p.comparable, query)
-	}
-	for _, reading := range p.readings {
-		c.appendSpellings(reading.comparable, query)
+	if p.readings != nil {
+		for _, form := range p.readings.allForms() {
+			c.multiValueBuffer = append(c.multiValueBuffer, form+lowerASCII(query))
+		}
 	}
 	v.valuesIfMultiple = c.multiValueBuffer[start:]
 	v.noneOneOrMany = multipleValues

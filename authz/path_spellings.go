@@ -1,6 +1,7 @@
 package authz
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"unicode"
@@ -48,6 +49,9 @@ func (t pathTest) matchesIgnoringCase(comparable string) bool {
 		return t.template.forAnySpelling().matchIgnoringCase(comparable, nil)
 	}
 	p := t.pattern.forAnySpelling()
+	if p.matchOp == opRegex && p.regex.globs != nil {
+		return p.match(lowerASCII(comparable+t.query), possibleMatch)
+	}
 	if p.matchOp >= opRegex {
 		return p.match(comparable+t.query, possibleMatch)
 	}
@@ -110,6 +114,7 @@ func (s *PolicySet) prepareSpellings(c Clause, m ambiguousInputMode) {
 	case *URITemplate:
 		c.Template.anySpelling = nil // it may be from another set
 		if m == possibleMatch {
+			s.restrictsByPath = true
 			c.Template.anySpelling = c.Template.forAnySpelling()
 			s.hasOtherSpellings = s.hasOtherSpellings || c.Template.anySpelling != &c.Template
 		} else {
@@ -129,6 +134,7 @@ func (s *PolicySet) prepareSpellings(c Clause, m ambiguousInputMode) {
 func (s *PolicySet) preparePattern(p *Pattern, m ambiguousInputMode) {
 	p.anySpelling = nil // it may be from another set
 	if m == possibleMatch {
+		s.restrictsByPath = true
 		p.anySpelling = p.forAnySpelling()
 		s.hasOtherSpellings = s.hasOtherSpellings || p.anySpelling != p
 	} else {
@@ -142,13 +148,10 @@ func (p *Pattern) forAnySpelling() *Pattern {
 	if p.anySpelling != nil {
 		return p.anySpelling
 	}
-	if p.matchOp >= opRegex {
-		if !strings.ContainsFunc(p.textToMatch, unicode.IsLetter) {
-			return p
-		}
-		if folded := p.caseInsensitive(); folded != nil {
-			return folded
-		}
+	switch p.matchOp {
+	case opRegex:
+		return cmp.Or(p.expressionForAnySpelling(), p)
+	case opAddressInRanges:
 		return p
 	}
 	path, query, hasQuery := strings.Cut(p.textToMatch, "?")
@@ -162,10 +165,44 @@ func (p *Pattern) forAnySpelling() *Pattern {
 	return &Pattern{matchOp: p.matchOp, textToMatch: text, ignoreCase: p.ignoreCase}
 }
 
+// expressionForAnySpelling is like forAnySpelling for a regular expression. It returns nil
+// if p needs no change.
+func (p *Pattern) expressionForAnySpelling() *Pattern {
+	if !strings.ContainsFunc(p.textToMatch, unicode.IsLetter) {
+		return nil
+	}
+	if p.regex.globs == nil {
+		// Compiling is slow, and a clause that grants access does it for a request.
+		folded := p.regex.ignoringCase.Load()
+		if folded == nil {
+			folded = p.caseInsensitive()
+			p.regex.ignoringCase.Store(folded)
+		}
+		return folded
+	}
+	// Globs stay globs, which are many times as fast as an expression that ignores case.
+	globs := slices.Clone(p.regex.globs)
+	isChanged := false
+	for i := range globs {
+		globs[i].literals = slices.Clone(globs[i].literals)
+		for j, literal := range globs[i].literals {
+			globs[i].literals[j] = lowerASCII(literal)
+			isChanged = isChanged || globs[i].literals[j] != literal
+		}
+	}
+	if !isChanged {
+		return nil
+	}
+	return &Pattern{matchOp: opRegex, textToMatch: p.textToMatch, regex: &compiledRegex{globs: globs}}
+}
+
 // forAnySpelling is like [Pattern.forAnySpelling].
 func (t *Template) forAnySpelling() *Template {
 	if t.anySpelling != nil {
 		return t.anySpelling
+	}
+	if comparableLiteral(t.text, true) == t.text {
+		return t
 	}
 	out := &Template{
 		text:          t.text,

@@ -190,12 +190,16 @@ func equalFoldASCII(v, lower string) bool {
 }
 
 func lowerASCII(s string) string {
-	if !strings.ContainsFunc(s, func(c rune) bool { return 'A' <= c && c <= 'Z' }) {
+	first := 0
+	for first < len(s) && (s[first] < 'A' || s[first] > 'Z') {
+		first++
+	}
+	if first == len(s) {
 		return s
 	}
 	b := []byte(s)
-	for i, c := range b {
-		b[i] = lowerByte(c)
+	for i := first; i < len(b); i++ {
+		b[i] = lowerByte(b[i])
 	}
 	return string(b)
 }

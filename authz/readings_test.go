@@ -93,9 +93,24 @@ func TestDenialHoldsForEveryReading(t *testing.T) {
 	}
 }
 
-func TestAccessNeedsOnlySentPathUnlessItClimbs(t *testing.T) {
+func TestWildcardGrantsNothingThatBackendDiscards(t *testing.T) {
 	for _, c := range []struct{ values, allowed, denied string }{
-		{"/projects/{*}/issues", "/projects/team%2Fshop/issues /projects/a;b/issues", "/PROJECTS/a/issues //projects/a/issues"},
+		{
+			"/projects/{*}/issues",
+			"/projects/a;b/issues /projects/a%20b%23c/issues /projects/a%252Fb/issues /projects/a%5Cb/issues",
+			"/PROJECTS/a/issues //projects/a/issues /projects/team%2Fshop/issues /projects/;/issues /projects/%2e%2f/issues " +
+				"/projects/%2F/issues /projects/.%2F/issues /projects/a;x%2Fb/issues",
+		},
+		{"/users/{*} /users/{*}/{*}", "/users/a%2Fb /users/a%2fb;x", "/users/a%2Fb%2Fc /users/;x /users/%2F"},
+		{"/a/{**}/z /b/{**}", "/a/b%2Fc/z /a/b;x/z /b/%2F /b/;x /b/c%2F;x", "/a/;/z"},
+		{"*.css", "/theme;v=2/a.css /a%2Fb.css", "/admin;.css /admin;x=.css /admin;.css/users;.css /admin/;.css"},
+		{"/shop/* /cart*", "/shop/;jsessionid=1 /shop//a;b /shop/a%2F /cart;x /cart%2Fx /shop/.%2Fa", "/shop;x/a"},
+		{"/cart;* /a%2Fb /img/https://*", "/cart;a=1;b=2 /a%2Fb /img/https://a/b%2Fc;d", "/cart /a/b"},
+		{
+			"/repos/a%2Fb/{*} /cars;red/{*} /files/a%2Fb/{**} *.js;v=1 *%2Fhealth",
+			"/repos/a%2Fb/7 /repos/a%2Fb/7;x /cars;red/7 /files/a%2Fb/c%2Fd /a.js;v=1 /a%2Fhealth",
+			"/repos/a%2Fb/7%2Ftokens /repos/a%2Fb/;x /cars;red/7%2Ftokens /cars;red/; /admin;.js;v=1 /admin;%2Fhealth",
+		},
 		{"/docs/ /cart;v=1 /pkg.Cart/Get", "/docs/ /cart;v=1 /pkg.Cart/Get", "/docs /cart /pkg.cart/get"},
 		{
 			"/public/* /static/*",

@@ -183,10 +183,13 @@ func (e *requestEvaluator) explainLeafClause(c Clause, negated bool) []Reason {
 }
 
 // isAmbiguous reports whether the result of c depends on how the request as it was sent
-// is interpreted. Readings do not count, because a decision names the one that matters.
+// is interpreted. Readings do not count, because a decision names the one that matters,
+// unless that one is unknown.
 func (e *requestEvaluator) isAmbiguous(c Clause) bool {
 	scope := e.scope
-	e.scope = noReadings
+	if !e.reading.isUnknown {
+		e.scope = noReadings
+	}
 	differs := e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch)
 	e.scope = scope
 	return differs

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"unicode"
 )
 
@@ -19,6 +20,8 @@ type compiledRegex struct {
 	globs         []glob // alternatives; nil if re is used
 	re            *regexp.Regexp
 	literalPrefix string // literal prefix of every match of re
+	// ignoringCase caches the form of re that ignores case.
+	ignoringCase atomic.Pointer[Pattern]
 }
 
 func compileRegex(expr string) (*compiledRegex, error) {

@@ -20,11 +20,6 @@ type routerPaths struct {
 	others     []string
 }
 
-// maxAmbiguousURLPathBytes is the maximum length in bytes of a path that routers read
-// in several ways, because each of them is evaluated. nginx and Apache accept request
-// lines of up to 8 KiB.
-const maxAmbiguousURLPathBytes = 8 << 10
-
 // addDecoded adds the normalized path as a router behind the middleware decodes it, and as
 // a second server does if the handler passes it on in a URL. It returns false if that gives
 // a NUL, or if the path is too long to check.
@@ -32,7 +27,7 @@ func (p *routerPaths) addDecoded() bool {
 	if !strings.Contains(p.normalized, "%") && !strings.Contains(p.normalized, "//") {
 		return true
 	}
-	if len(p.normalized) > maxAmbiguousURLPathBytes {
+	if len(p.normalized) > pathnorm.MaxAmbiguousBytes {
 		return false
 	}
 	decoded := pathnorm.Decode(p.normalized)
@@ -67,7 +62,7 @@ func (p *routerPaths) addReceived(r *http.Request, u *url.URL) bool {
 	if received == p.normalized && !strings.Contains(received, "%") {
 		return true
 	}
-	if len(received) > maxAmbiguousURLPathBytes {
+	if len(received) > pathnorm.MaxAmbiguousBytes {
 		return false
 	}
 	for _, escaped := range withCleanedPath(received) {

@@ -16,69 +16,118 @@ type Reading struct {
 	// Climbs reports whether Path results from resolving a ".." that normalization has
 	// left, as /admin does from /public/..%2Fadmin.
 	Climbs bool
+	// DropsParameters reports whether Path results from removing each ";parameter" that
+	// the client sent, as /admin does from /admin;.css.
+	DropsParameters bool
+	// DecodesSlashes reports whether Path results from decoding each "%2F" once, as
+	// /users/7/tokens does from /users/7%2Ftokens.
+	DecodesSlashes bool
 }
 
-// MaxReadings is the largest number of readings of one path.
-const MaxReadings = 33
+// These limits bound the work that a client can cause with a crafted path. A URL that
+// is encoded as one segment has about four readings.
+const (
+	// MaxReadings is the largest number of readings of one path.
+	MaxReadings = 20
+	// MaxAmbiguousBytes is the length of the longest path that can have readings. nginx
+	// and Apache accept request lines of that length.
+	MaxAmbiguousBytes = 8 << 10
+)
 
 // Readings returns the other paths that a backend may serve for path, which must
 // have no query. A backend may drop ";parameters", decode slashes, take a backslash
 // for a slash, decode the path twice, merge slashes and resolve dot segments.
+//
+// The result ok is false if path exceeds [MaxAmbiguousBytes] or [MaxReadings]. The
+// caller must then assume that a backend may serve any path.
 //
 // Backends also decode other escapes, and ignore letter case or a trailing slash,
 // dot or space. Readings does not list those spellings, of path or of its readings.
 // To ignore them, compare each of the [Trimmed] forms of the [Comparable] path, in
 // any case.
 //
-// The cost is linear in the length of path. For most paths, Readings returns nil and
-// does not allocate.
-func Readings(path string) []Reading {
+// For most paths, Readings returns nil and does not allocate.
+func Readings(path string) (all []Reading, ok bool) {
 	if !strings.HasPrefix(path, "/") || !mayHaveReadings(path) {
-		return nil
+		return nil, true
 	}
-	var decoded []string
-	addDecoded := func(forms ...string) {
-		for _, p := range forms {
-			if !slices.Contains(decoded, p) {
-				decoded = append(decoded, p)
+	if len(path) > MaxAmbiguousBytes {
+		return nil, false
+	}
+	add := func(r Reading, other string) {
+		if other != path {
+			r.Path = other
+			all = addReading(all, r)
+		}
+	}
+	for _, r := range decodedReadings(path) {
+		merged := withSingleSlashes(r.Path)
+		add(r, merged)
+		if hasDotSegment(r.Path) {
+			r.Climbs = strings.Contains(r.Path, "/../") || strings.HasSuffix(r.Path, "/..")
+			add(r, resolveDots(merged))
+			if merged != r.Path { // a ".." can also remove an empty segment
+				add(r, withSingleSlashes(resolveDots(r.Path)))
 			}
+		}
+		if len(all) > MaxReadings {
+			return nil, false
+		}
+	}
+	return all, true
+}
+
+// addReading appends r to all, or adds its properties to the reading with its path.
+func addReading(all []Reading, r Reading) []Reading {
+	i := slices.IndexFunc(all, func(known Reading) bool { return known.Path == r.Path })
+	if i < 0 {
+		return append(all, r)
+	}
+	known := &all[i]
+	known.Climbs = known.Climbs || r.Climbs
+	known.DropsParameters = known.DropsParameters || r.DropsParameters
+	known.DecodesSlashes = known.DecodesSlashes || r.DecodesSlashes
+	return all
+}
+
+// decodedReadings returns the readings of path before their slashes are merged and their
+// dot segments are resolved. One of them may be path itself.
+func decodedReadings(path string) (all []Reading) {
+	add := func(forms [decodedTwice + 1]string, dropsParameters bool) {
+		for way, form := range forms {
+			all = addReading(all, Reading{
+				Path:            form,
+				DropsParameters: dropsParameters && way <= slashesDecoded,
+				DecodesSlashes:  way == slashesDecoded && form != forms[dotsDecoded],
+			})
 		}
 	}
 	forms := decodings(path)
-	addDecoded(forms[:]...)
+	add(forms, false)
 	if beforeParameters, _, ok := strings.Cut(path, ";"); ok {
-		stripped := decodings(StripParameters(path))
-		addDecoded(stripped[:]...)
-		addDecoded(beforeParameters) // for some routers, a semicolon starts the query
+		add(decodings(StripParameters(path)), true)
+		all = addReading(all, Reading{Path: beforeParameters}) // for some routers, a semicolon starts the query
 	}
 	// A proxy in front of the application may decode the path first.
 	for _, p := range []string{forms[slashesDecoded], forms[decodedTwice]} {
-		addDecoded(StripParameters(decodeOnly(p, ";")))
-	}
-
-	var all []Reading
-	add := func(r Reading) {
-		if r.Path != path && !slices.Contains(all, r) {
-			all = append(all, r)
-		}
-	}
-	for _, p := range decoded {
-		merged := withSingleSlashes(p)
-		add(Reading{Path: merged})
-		if !hasDotSegment(p) {
-			continue
-		}
-		climbs := strings.Contains(p+"/", "/../")
-		add(Reading{Path: resolveDots(merged), Climbs: climbs})
-		if merged != p { // a ".." can also remove an empty segment
-			add(Reading{Path: withSingleSlashes(resolveDots(p)), Climbs: climbs})
-		}
+		all = addReading(all, Reading{Path: StripParameters(decodeOnly(p, ";"))})
 	}
 	return all
 }
 
+// Flatten returns text, which is a path or a part of one, without its parameters, and
+// with its dots and slashes decoded and its slashes merged.
+func Flatten(text string) string {
+	text = decodeOnly(StripParameters(text), "./")
+	if strings.Contains(text, "//") {
+		return withSingleSlashes(text)
+	}
+	return text
+}
+
 func mayHaveReadings(path string) bool {
-	return strings.ContainsAny(path, `%;\`) || strings.Contains(path, "//") || hasDotSegment(path)
+	return strings.Contains(path, ";") || strings.Contains(path, `\`) || strings.Contains(path, "//") ||
+		hasDotSegment(path) || decodeOnly(path, `./\;%?#`+hexDigits) != path
 }
 
 func hasDotSegment(path string) bool {
@@ -121,23 +170,38 @@ func decodeSeparators(path string) string {
 
 // Decode decodes path once, as net/http does. A "%" that does not start a valid escape
 // is left unchanged.
-func Decode(path string) string { return decode(path, func(byte) bool { return true }) }
+func Decode(path string) string { return decode(path, byteSet{}.complement()) }
 
 // decodeOnly decodes the escapes of the given characters.
-func decodeOnly(path, characters string) string {
-	return decode(path, func(c byte) bool { return strings.IndexByte(characters, c) >= 0 })
+func decodeOnly(path, characters string) string { return decode(path, setOf(characters)) }
+
+// A byteSet has a bit for each byte.
+type byteSet [4]uint64
+
+func setOf(characters string) (s byteSet) {
+	for i := range len(characters) {
+		s[characters[i]/64] |= 1 << (characters[i] % 64)
+	}
+	return s
 }
 
-// decode decodes the escapes of the bytes that wanted accepts. It allocates only if
-// there are any.
-func decode(path string, wanted func(byte) bool) string {
+func (s byteSet) complement() byteSet { return byteSet{^s[0], ^s[1], ^s[2], ^s[3]} }
+
+func (s *byteSet) has(c byte) bool { return s[c/64]&(1<<(c%64)) != 0 }
+
+// decode decodes the escapes of the wanted bytes. It allocates only if there are any.
+func decode(path string, wanted byteSet) string {
+	first := strings.IndexByte(path, '%')
+	if first < 0 {
+		return path
+	}
 	var b strings.Builder
 	copied := 0
-	for i := 0; i+2 < len(path); i++ {
+	for i := first; i+2 < len(path); i++ {
 		if path[i] != '%' {
 			continue
 		}
-		if c, ok := unhex(path[i+1], path[i+2]); ok && wanted(c) {
+		if c, ok := unhex(path[i+1], path[i+2]); ok && wanted.has(c) {
 			b.Grow(len(path) - copied)
 			b.WriteString(path[copied:i])
 			b.WriteByte(c)
@@ -184,7 +248,7 @@ func resolveDots(path string) string {
 // converts letters outside ASCII to one case, so that two spellings of a path can
 // differ only in the case of ASCII letters. It allocates only if it changes path.
 func Comparable(path string) string {
-	path = decode(path, func(c byte) bool { return c != '/' })
+	path = decode(path, setOf("/").complement())
 	return strings.Map(func(r rune) rune {
 		if r <= unicode.MaxASCII {
 			return r
@@ -224,7 +288,7 @@ const (
 	// Plain is a path in lowercase that has no other form.
 	Plain Spelling = iota + 1
 	// Simple is a path that has no [Readings], and is its own [Comparable] form. It has
-	// capitals or [Trimmed] forms.
+	// capitals, or ends with one slash or dot.
 	Simple
 	// Complex is a path that may have any other form.
 	Complex
@@ -240,6 +304,8 @@ func SpellingOf(path string) Spelling {
 	}
 	switch {
 	case found&(special|slashOrDot) != 0:
+		return Complex
+	case previous&slashOrDot != 0 && len(path) > 1 && path[len(path)-2] == '.':
 		return Complex
 	case found&capital != 0, previous&slashOrDot != 0:
 		return Simple

@@ -43,9 +43,16 @@ func (e explainer) explain(w authz.Why) string {
 
 func (e explainer) describeReading(r authz.Reading) string {
 	if e.showsSecrets {
-		return notation.Reading(r.Path, r.Host)
+		return r.String()
 	}
-	return notation.Reading(redact.MaskPath(r.Path), redact.Host(r.Host))
+	return Reading(r)
+}
+
+// Reading is like [authz.Reading.String], but follows the rule of package redact.
+func Reading(r authz.Reading) string {
+	r.Path = redact.MaskPath(r.Path)
+	r.Host = redact.Host(r.Host)
+	return r.String()
 }
 
 func (e explainer) explainPolicy(w authz.Why) string {

@@ -6,7 +6,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/notation"
 )
 
 // warnAboutDeniedReading adds a warning to out if the request passes as it was sent, but
@@ -29,7 +28,7 @@ func (ch *checker) warnAboutDeniedReading(out *checkResult, request authz.Reques
 	} else if d.Policy != "" {
 		match = "which matches " + ac.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
 	}
-	warning := notation.Reading(d.Reading.Path, d.Reading.Host) + ", " + match
+	warning := d.Reading.String() + ", " + match
 	// A config_dump can be a waypoint's too.
 	if ac.target == nil || ac.target.Workload == nil {
 		warning = "gowaypoint " + effect + ", but Envoy does not: " + warning

@@ -1,0 +1,61 @@
+package authz
+
+import (
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+)
+
+// A wildcard must not grant access by matching text that a backend discards, or reads as
+// several segments. A rule that spells such text is meant for it, though. The methods in
+// this file tell the two apart, for a test that matches the path as it was sent.
+
+// spellsSeparators reports whether t still matches reading if both lose their parameters
+// and have their slashes decoded. sent is the path as it was sent.
+func (t pathTest) spellsSeparators(sent, reading string) bool {
+	if t.pattern == nil {
+		text := pathnorm.Flatten(t.template.text)
+		if text == t.template.text {
+			return false
+		}
+		flat, err := ParseTemplate(text)
+		return err == nil && flat.Match(pathnorm.Flatten(reading))
+	}
+	flat := *t.pattern
+	if flat.matchOp >= opRegex { // its syntax cannot be flattened
+		return namesSeparatorsOf(flat.textToMatch, sent)
+	}
+	path, query, hasQuery := strings.Cut(flat.textToMatch, "?")
+	flat.textToMatch = pathnorm.Flatten(path)
+	if flat.textToMatch == path {
+		return false
+	}
+	if flat.matchOp == opExact || flat.matchOp == opPrefix {
+		return true
+	}
+	if hasQuery {
+		flat.textToMatch += "?" + query
+	}
+	return flat.Match(pathnorm.Flatten(reading) + t.query)
+}
+
+// namesSeparatorsOf reports whether a regular expression has a semicolon if path has
+// one, and an escaped slash if path has one.
+func namesSeparatorsOf(expr, path string) bool {
+	if strings.Contains(path, ";") && !strings.Contains(expr, ";") {
+		return false
+	}
+	hasEscapedSlash := strings.Contains(path, "%2F") || strings.Contains(path, "%2f")
+	return !hasEscapedSlash || strings.Contains(expr, "%2")
+}
+
+// spellsByteAt reports whether the result of t does not depend on a wildcard for one
+// segment that matches the byte of the path at the given offset.
+func (t pathTest) spellsByteAt(offset int) bool {
+	if t.pattern == nil {
+		return len(t.template.pathPrefixTokens[0]) > offset
+	}
+	return t.pattern.matchOp != opRegex || len(t.pattern.regex.asciiPrefix()) > offset
+}
+
+func (t pathTest) isExpression() bool { return t.pattern != nil && t.pattern.matchOp == opRegex }

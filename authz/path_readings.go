@@ -1,0 +1,242 @@
+package authz
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+)
+
+// This file lists the readings of a path, which reading_evaluation.go evaluates.
+
+// A PrefixRewrite describes how a route changes the start of a path after the
+// policies have decided. The zero value changes nothing.
+type PrefixRewrite struct {
+	Prefix      string // the start of [Request].Path that the route removes
+	Replacement string // what the backend gets in its place
+}
+
+// A ReadingCache keeps the readings of the path that was evaluated last, so that
+// explaining a decision does not build them again. It retains that path. The zero
+// value is empty. A ReadingCache is not safe for concurrent use.
+type ReadingCache struct {
+	source   readingSource
+	readings *pathReadings
+}
+
+// A readingSource holds the attributes from which the readings of a path are built.
+type readingSource struct {
+	path    string // as policies see it
+	sent    string // with its parameters, even if policies do not see them
+	rewrite PrefixRewrite
+}
+
+// A pathReading is one way to interpret a request's path.
+type pathReading struct {
+	pathnorm.Reading
+	comparable string // see pathnorm.Comparable
+	// untrimmed is the reading from which Path was trimmed, or "".
+	untrimmed string
+	cause     ReadingCause
+	// splitsSegment is true if Path has the slash that a rewrite puts into a segment.
+	splitsSegment bool
+	// isUnknown is true for a reading without a Path, which stands for any path.
+	isUnknown bool
+}
+
+// mustBeAllowed reports whether it is not enough that no rule denies r. Few backends
+// serve the other readings, and ordinary requests have them.
+func (r pathReading) mustBeAllowed() bool {
+	return r.Climbs || r.DropsParameters || r.DecodesSlashes || r.splitsSegment || r.isUnknown
+}
+
+// pathReadings holds the readings of a path, other than the path itself.
+type pathReadings struct {
+	comparable string // of the path itself
+	// list has a single element if one of the readings is unknown.
+	list []pathReading
+	// forms holds the trimmed forms of the path and of list, in lowercase. It is nil
+	// until allForms is called.
+	forms []string
+}
+
+func (rs *pathReadings) isUnknown() bool { return len(rs.list) == 1 && rs.list[0].isUnknown }
+
+// allForms returns rs.forms, which are computed once for all clauses.
+func (rs *pathReadings) allForms() []string {
+	if rs.forms != nil {
+		return rs.forms
+	}
+	add := func(comparable string) {
+		for form := range pathnorm.Trimmed(lowerASCII(comparable)) {
+			if !slices.Contains(rs.forms, form) {
+				rs.forms = append(rs.forms, form)
+			}
+		}
+	}
+	add(rs.comparable)
+	for i := range rs.list {
+		add(rs.list[i].comparable)
+	}
+	return rs.forms
+}
+
+// loadReadings fills the fields of p for the readings of r. The path must be known.
+func (p *normalizedRequestPath) loadReadings(r *Request) {
+	if p.spelling != 0 {
+		return
+	}
+	source := readingSource{path: p.path, sent: p.path, rewrite: r.Rewrite}
+	if r.IgnorePathParameters {
+		source.sent, _, _ = strings.Cut(p.pathWithQuery, "?")
+	}
+	p.spelling = pathnorm.SpellingOf(source.sent)
+	p.comparable = p.path
+	mayHaveReadings := p.spelling == pathnorm.Complex || len(r.OtherPaths) > 0 || source.splitsSegment()
+	if !mayHaveReadings || !r.CheckReadings {
+		return
+	}
+	p.spelling = pathnorm.Complex
+	if cache := r.ReadingCache; cache != nil && len(r.OtherPaths) == 0 {
+		p.readings = cache.get(source)
+	} else {
+		p.readings = source.build(r.OtherPaths)
+	}
+	if p.readings != nil {
+		p.comparable = p.readings.comparable
+	}
+}
+
+func (c *ReadingCache) get(source readingSource) *pathReadings {
+	if c.source != source {
+		c.source = source
+		c.readings = source.build(nil)
+	}
+	return c.readings
+}
+
+// build returns the readings of s, and of otherPaths. It returns nil if there are
+// none, and if a clause can cheaply test the path in any spelling by itself.
+func (s readingSource) build(otherPaths []string) *pathReadings {
+	list, ok := appendReadings(nil, s.sent)
+	if ok && s.rewrite != (PrefixRewrite{}) {
+		list, ok = s.appendRewritten(list)
+	}
+	for _, other := range otherPaths {
+		if ok {
+			list, ok = appendOtherPath(list, other)
+		}
+	}
+	if !ok {
+		return &pathReadings{comparable: s.path, list: list}
+	}
+	comparable := pathnorm.Comparable(s.path)
+	isSlowToTrim := len(s.path)-len(strings.TrimRight(s.path, "/. ")) > 2
+	if len(list) == 0 && comparable == s.path && !isSlowToTrim {
+		return nil
+	}
+	for i := range list {
+		list[i].comparable = pathnorm.Comparable(list[i].Path)
+	}
+	return &pathReadings{comparable: comparable, list: list}
+}
+
+func unknownReading(cause ReadingCause) []pathReading {
+	return []pathReading{{isUnknown: true, cause: cause}}
+}
+
+// appendReadings appends the readings of path to list. If they are unknown, it
+// returns only a reading that says so, and false.
+func appendReadings(list []pathReading, path string) (_ []pathReading, ok bool) {
+	readings, ok := pathnorm.Readings(path)
+	if !ok {
+		return unknownReading(CausePathLimit), false
+	}
+	for _, r := range readings {
+		list = append(list, pathReading{Reading: r})
+	}
+	return list, true
+}
+
+// appendOtherPath is like appendReadings, but also appends path itself. None of the
+// new readings must be allowed.
+func appendOtherPath(list []pathReading, path string) (_ []pathReading, ok bool) {
+	readings, ok := appendReadings([]pathReading{{Reading: pathnorm.Reading{Path: path}}}, path)
+	if !ok {
+		return readings, false
+	}
+	for _, r := range readings {
+		list = append(list, pathReading{Reading: pathnorm.Reading{Path: r.Path}})
+	}
+	return list, true
+}
+
+// splitsSegment reports whether the rewritten prefix ends inside the name of a segment,
+// as /app does in /appadmin.
+func (s readingSource) splitsSegment() bool {
+	prefix := s.rewrite.Prefix
+	if prefix == "" || strings.HasSuffix(prefix, "/") {
+		return false
+	}
+	rest, ok := strings.CutPrefix(s.sent, prefix)
+	return ok && rest != "" && rest[0] != '/' && rest[0] != ';'
+}
+
+// appendRewritten is like appendReadings for the readings that the rewrite adds.
+//
+// Policies are written for the paths that clients send. Each path that the backend may
+// serve therefore becomes the path by which a client would ordinarily ask for it: with
+// a rewrite of /app to /, /appadmin becomes /app/admin. There is no such path if a ".."
+// leaves the replacement.
+func (s readingSource) appendRewritten(list []pathReading) (_ []pathReading, ok bool) {
+	splits := s.splitsSegment()
+	rest, ok := strings.CutPrefix(s.sent, s.rewrite.Prefix)
+	if !ok || (!splits && len(list) == 0) {
+		return list, true
+	}
+	rewritten := s.rewrite.Replacement + rest
+	served, ok := appendReadings([]pathReading{{Reading: pathnorm.Reading{Path: rewritten}}}, rewritten)
+	if !ok {
+		return served, false
+	}
+	oldDirectory := strings.TrimSuffix(s.rewrite.Prefix, "/") + "/"
+	newDirectory := strings.TrimSuffix(s.rewrite.Replacement, "/") + "/"
+	for _, r := range served {
+		if !splits && !r.Climbs {
+			continue // list has its equivalent
+		}
+		if below, ok := strings.CutPrefix(r.Path, newDirectory); ok {
+			ordinary := pathReading{Reading: r.Reading, cause: CauseRewrite}
+			ordinary.splitsSegment = splits && (r.Path == rewritten || r.mustBeAllowed())
+			ordinary.Path = oldDirectory + below
+			if !slices.ContainsFunc(list, func(known pathReading) bool { return known.Reading == ordinary.Reading }) {
+				list = append(list, ordinary)
+			}
+		} else if r.Climbs && !strings.HasPrefix(r.Path, s.rewrite.Replacement) {
+			return unknownReading(CauseRewrite), false
+		}
+		if splits {
+			list = append(list, pathReading{Reading: pathnorm.Reading{Path: r.Path}, cause: CauseRewrite})
+		}
+	}
+	return list, true
+}
+
+// appendTrimmed appends the forms of paths without a trailing slash, dot or space.
+func appendTrimmed(paths []pathReading) []pathReading {
+	for _, path := range paths {
+		for form := range pathnorm.Trimmed(path.comparable) {
+			if form == path.comparable {
+				continue
+			}
+			trimmed := path
+			trimmed.Path = escapePath(form)
+			trimmed.comparable = form
+			if !path.Climbs {
+				trimmed.untrimmed = path.Path
+			}
+			paths = append(paths, trimmed)
+		}
+	}
+	return paths
+}
