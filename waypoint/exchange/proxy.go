@@ -2,6 +2,7 @@ package exchange
 
 import (
 	"log/slog"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -31,8 +32,11 @@ type Proxy struct {
 	// NewRequestID returns a new request ID, which is a UUID.
 	NewRequestID func() string
 	// TrustedGateways lists the identities whose x-forwarded-for header is
-	// trusted. If it is nil, all clients are trusted.
+	// trusted. If it is nil, the header of any client names the client's address.
 	TrustedGateways compiled.IdentityPatterns
+	// IsGateway reports whether the peer with the given address and SPIFFE ID is a
+	// gateway. It is used only without TrustedGateways. If it is nil, no peer is.
+	IsGateway func(addr netip.Addr, identity string) bool
 	// NewTunnelHandler returns the handler for a CONNECT request that was
 	// routed to an internal listener, or nil if the tunnel has no destination.
 	// It is called before the response is sent. The handler may retain a but no

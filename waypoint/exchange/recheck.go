@@ -133,12 +133,14 @@ func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 	}
 	current := e.versionOf(chain.HTTP, e.recheck.snapshots.First())
 	fixed := recheck.FixedAttributes{
-		DownstreamConn:       e.x.Conn,
-		Remote:               e.fwd.rec.DownstreamRemote,
-		DirectRemote:         e.fwd.rec.DownstreamDirectRemote,
-		UntrustedClientAddr:  e.x.UntrustedClientAddr,
-		IgnorePathParameters: e.x.IgnorePathParameters,
-		HoldNotice:           current.HoldNotice,
+		DownstreamConn:        e.x.Conn,
+		Remote:                e.fwd.rec.DownstreamRemote,
+		DirectRemote:          e.fwd.rec.DownstreamDirectRemote,
+		Route:                 e.fwd.route,
+		ForwardedByNonGateway: e.x.ForwardedByNonGateway,
+		UntrustedClientAddr:   e.x.UntrustedClientAddr,
+		IgnorePathParameters:  e.x.IgnorePathParameters,
+		HoldNotice:            current.HoldNotice,
 	}
 	e.recheck.checkedChain = chain
 	e.recheck.result = recheck.CheckRequest(e.hcm.RecheckPlan, current.RecheckPlan, &e.recheck.snapshots, fixed)

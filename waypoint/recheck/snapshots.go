@@ -127,10 +127,13 @@ type FixedAttributes struct {
 	// Remote and DirectRemote are the DownstreamRemote and
 	// DownstreamDirectRemote fields of the request's [telemetry.Record].
 	Remote, DirectRemote netip.AddrPort
+	// Route is the route on which the request was forwarded, or nil.
+	Route filter.PrefixRewriter
 	// The remaining fields are those of [filter.Exchange].
-	UntrustedClientAddr  netip.Addr
-	IgnorePathParameters bool
-	HoldNotice           string
+	ForwardedByNonGateway bool
+	UntrustedClientAddr   netip.Addr
+	IgnorePathParameters  bool
+	HoldNotice            string
 }
 
 // CheckRequest decides whether an in-flight request is kept, drained or denied
@@ -160,18 +163,20 @@ func Measure(probe filter.DryRunProbe, stages int, s *Snapshots, fixed FixedAttr
 func (s *Snapshots) exchange(stages int, fixed FixedAttributes) *filter.Exchange {
 	at := &s.snapshots[stages]
 	x := &filter.Exchange{
-		Conn:                 fixed.DownstreamConn,
-		Request:              at.head,
-		Metadata:             at.dynamicMetadata,
-		State:                at.filterState,
-		UntrustedClientAddr:  fixed.UntrustedClientAddr,
-		IgnorePathParameters: fixed.IgnorePathParameters,
+		Conn:                  fixed.DownstreamConn,
+		Request:               at.head,
+		Metadata:              at.dynamicMetadata,
+		State:                 at.filterState,
+		UntrustedClientAddr:   fixed.UntrustedClientAddr,
+		ForwardedByNonGateway: fixed.ForwardedByNonGateway,
+		IgnorePathParameters:  fixed.IgnorePathParameters,
 		Record: &telemetry.Record{
 			Start:                  time.Now(),
 			DownstreamRemote:       fixed.Remote,
 			DownstreamDirectRemote: fixed.DirectRemote,
 		},
 	}
+	x.SetForwardedRoute(fixed.Route)
 	x.SetHoldNotice(fixed.HoldNotice)
 	return x
 }

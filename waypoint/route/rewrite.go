@@ -127,6 +127,20 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 	h.Path = path
 }
 
+// PrefixRewrite implements [filter.PrefixRewriter]. r may be nil.
+func (r *Route) PrefixRewrite(path string) (prefix, replacement string) {
+	if r == nil || r.Forward == nil || r.Forward.PrefixRewrite == "" {
+		return "", ""
+	}
+	match := r.Forward.pathMatchToRewrite
+	rewritten, ok := applyPathRewrite(path, r.Forward.PrefixRewrite, match, nil)
+	if !ok {
+		return "", ""
+	}
+	matched, _ := match.matchedPrefixLen(path)
+	return path[:matched], strings.TrimSuffix(rewritten, path[matched:])
+}
+
 // applyPathRewrite returns path after a prefix_rewrite or regex_rewrite. It
 // returns false if no rewrite applies or, as in Envoy, if the result is empty.
 func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (string, bool) {

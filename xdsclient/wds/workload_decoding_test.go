@@ -24,8 +24,9 @@ var allWorkloadFields = map[string]any{
 	"addresses": [][]byte{
 		{10, 0, 0, 1}, netip.MustParseAddr("fd00::1").AsSlice(), netip.MustParseAddr("::ffff:10.0.0.1").AsSlice(),
 	},
+	"tunnel_protocol": int32(1), "native_tunnel": true,
 	// Decode skips the following fields.
-	"hostname": []byte("cart.example"), "tunnel_protocol": int32(1), "native_tunnel": true,
+	"hostname":               []byte("cart.example"),
 	"authorization_policies": [][]byte{[]byte("a"), []byte("b")},
 }
 
@@ -47,6 +48,8 @@ func TestDecodeAllFields(t *testing.T) {
 		WorkloadType:      CronJob,
 		Healthy:           false,
 		HostNetwork:       true,
+		AcceptsHBONE:      true,
+		NativeTunnel:      true,
 		Region:            "eu",
 		Zone:              "eu-1",
 		Subzone:           "rack",

@@ -91,7 +91,8 @@ func (t *policyDecisionTable) explainArgs(a *requestAttributes) string {
 		request.Metadata = reads
 	}
 	denial := t.policySet.Decide(&request)
-	if denial.Allowed || request.Peer != nil {
+	exceedsLimit := denial.Reading != nil && denial.Reading.Cause == authz.CausePathLimit
+	if denial.Allowed || exceedsLimit || request.Peer != nil {
 		return ""
 	}
 	isDeniedAlike := func(variant authz.Request) bool {
@@ -100,10 +101,17 @@ func (t *policyDecisionTable) explainArgs(a *requestAttributes) string {
 	}
 	// The command predicts Envoy, which denies a reading only if a client sends it.
 	request.CheckReadings = false
+	request.CheckCallerAddress = false
 	if reading := denial.Reading; reading != nil {
+		if reading.Cause == authz.CauseCallerAddress {
+			request.RemoteIP = reading.CallerIP
+		}
 		request.Path = cmp.Or(reading.Path, request.Path)
 		request.Authority = cmp.Or(reading.Host, request.Authority)
 		if reading.Path != "" && !isDeniedAfterNormalization(request, isDeniedAlike) {
+			return ""
+		}
+		if !isDeniedAlike(request) { // no path stands for an unknown one
 			return ""
 		}
 	}

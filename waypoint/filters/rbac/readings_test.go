@@ -1,6 +1,7 @@
 package rbac_test
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -26,6 +27,56 @@ func TestDenialNamesReading(t *testing.T) {
 		if !strings.Contains(d.ExplainArgs, "--path /admin/users ") || !strings.HasPrefix(d.Detail, want) {
 			t.Errorf("%s: explain = %q and reason = %q, want %q", name, d.ExplainArgs, d.Detail, want)
 		}
+	}
+}
+
+// A prefixRemover is a route that rewrites a prefix to "/".
+type prefixRemover string
+
+func (p prefixRemover) PrefixRewrite(string) (prefix, replacement string) { return string(p), "/" }
+
+func TestDenialNamesCauseAndRemedy(t *testing.T) {
+	allow := func(permission, principal string) string {
+		return singlePolicyJSON("ALLOW", "p", permission, principal)
+	}
+	const oneSegment = `{"url_path":{"path":{"safe_regex":{"regex":"/users/[^/]+"}}}}`
+	const office = `{"remote_ip":{"address_prefix":"192.0.2.0","prefix_len":24}}`
+	for _, c := range []struct {
+		rules, path string
+		reason      string
+		args        string // empty if no command reproduces the denial
+	}{
+		{allow(oneSegment, matchAnyJSON), "/users/7%2Ftokens", `"/users/7/tokens" (to allow the escaped slash, use {**}`, "--path /users/7/tokens "},
+		{denyAdminJSON, "/appadmin/users", `"/admin/users", because the route rewrites`, "--path /admin/users "},
+		{denyAdminJSON, "//" + strings.Repeat("a", 9000), "exceeds the limit for ambiguous paths (8192 bytes", ""},
+		{allow(matchAnyJSON, office), "/", "at 10.0.0.1 is not a known gateway", "--source-ip 10.0.0.1"},
+		{allow(matchAnyJSON, office), "/", "GOWAYPOINT_TRUSTED_GATEWAYS", "--source-ip 10.0.0.1"},
+	} {
+		x := New("GET", c.path)
+		x.Callbacks = &FakeCallbacks{MatchedRoute: prefixRemover("/app")}
+		x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
+		x.Record.DownstreamRemote = netip.MustParseAddrPort("192.0.2.7:0")
+		x.ForwardedByNonGateway = true
+		buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+c.rules+`}`).Request(x)
+		d := x.Record.Authz
+		if !strings.Contains(d.Detail, c.reason) {
+			t.Errorf("%.20s: reason = %q, want %q", c.path, d.Detail, c.reason)
+		}
+		hasArgs := strings.Contains(d.ExplainArgs, c.args) && (c.args == "") == (d.ExplainArgs == "")
+		namesAllowedAddress := strings.Contains(d.ExplainArgs, "--remote-ip") && strings.Contains(c.rules, office)
+		if !hasArgs || namesAllowedAddress {
+			t.Errorf("%.20s: explain = %q, want %q", c.path, d.ExplainArgs, c.args)
+		}
+	}
+}
+
+func TestOpenRequestKeepsItsRewrite(t *testing.T) {
+	x := New("GET", "/appadmin/users")
+	x.Callbacks = nil
+	x.SetForwardedRoute(prefixRemover("/app"))
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+denyAdminJSON+`}`)
+	if denial, _ := f.(filter.Reevaluator).Reevaluate(x, false); denial == nil {
+		t.Error("Reevaluate() allows the request, want a denial")
 	}
 }
 

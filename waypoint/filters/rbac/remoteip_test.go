@@ -23,6 +23,11 @@ func TestForgedXFFCannotBypassIPRules(t *testing.T) {
 			x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
 			x.Record.DownstreamRemote = netip.AddrPortFrom(netip.MustParseAddr(forwarded), 0)
 		},
+		"pod's": func(x *filter.Exchange) {
+			x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
+			x.Record.DownstreamRemote = netip.AddrPortFrom(netip.MustParseAddr(forwarded), 0)
+			x.ForwardedByNonGateway = true
+		},
 		"untrusted": func(x *filter.Exchange) { x.UntrustedClientAddr = netip.MustParseAddr(forwarded) },
 	}
 	for _, c := range []struct {
@@ -38,6 +43,9 @@ func TestForgedXFFCannotBypassIPRules(t *testing.T) {
 		{"trusted", "direct_remote_ip", forwarded, false, false},
 		{"trusted", "source_ip", peer, true, true},
 		{"trusted", "source_ip", forwarded, false, false},
+		{"pod's", "remote_ip", peer, false, true},
+		{"pod's", "remote_ip", forwarded, false, true},
+		{"pod's", "direct_remote_ip", peer, true, true},
 		{"untrusted", "remote_ip", peer, true, true},
 		{"untrusted", "remote_ip", forwarded, false, true},
 		{"untrusted", "direct_remote_ip", peer, true, true},

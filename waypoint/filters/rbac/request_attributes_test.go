@@ -9,6 +9,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
+// A prefixRemover is a route that rewrites a prefix to "/".
+type prefixRemover string
+
+func (p prefixRemover) PrefixRewrite(string) (prefix, replacement string) { return string(p), "/" }
+
 // TestEveryAuthzRequestFieldIsPopulated verifies that a request with all
 // attributes fills every field of authz.Request, so that policies can match on
 // each one. A new field must be filled too, or be listed here with the reason
@@ -25,7 +30,10 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	x.Conn.PeerURISAN = filtertest.Principal
 	x.Conn.ServerName = "shop.example"
 	x.IgnorePathParameters = true
-	x.UntrustedClientAddr = netip.MustParseAddr("192.0.2.1")
+	x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
+	x.Record.DownstreamRemote = netip.MustParseAddrPort("192.0.2.1:0")
+	x.ForwardedByNonGateway = true
+	x.Callbacks = &filtertest.FakeCallbacks{MatchedRoute: prefixRemover("/a")}
 	a := newHTTPRequestAttributes(x)
 	request := reflect.ValueOf(&a.authzRequest).Elem()
 	for i := range request.NumField() {
