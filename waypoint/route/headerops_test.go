@@ -54,10 +54,13 @@ func TestLineBreakInSettingReachesNoHeader(t *testing.T) {
 func TestUnusableValueRemovesClientHeader(t *testing.T) {
 	options := Options{Format: format.Options{Env: func(string) (string, bool) { return "ann\n", true }}}
 	for value, want := range map[string]string{
-		"ann":                             "ann",
-		"%ENVIRONMENT(USER)%":             "",
-		"%DOWNSTREAM_PEER_OTHERNAME_SAN%": "",
-		"%DYNAMIC_METADATA(a:b)%":         "admin", // Envoy skips an empty value too
+		"ann":                                    "ann",
+		"%ENVIRONMENT(USER)%":                    "",
+		"%DOWNSTREAM_PEER_OTHERNAME_SAN%":        "",
+		"%DYNAMIC_METADATA(a:b)%":                "",
+		"%METADATA(DYNAMIC:a:b)%":                "",
+		"%CEL(metadata.filter_metadata['a'].b)%": "",
+		"%REQ(x-other)%":                         "admin", // Envoy skips an empty value too
 	} {
 		var r routev3.Route
 		testutil.NoError(t, protojson.Unmarshal([]byte(`{"match": {"prefix": "/"}, "route": {"cluster": "c"},

@@ -278,7 +278,6 @@ func TestRequestContinuesAfterScriptError(t *testing.T) {
 		`error({})`:     "error object is a table",
 		`local function f() return 1 + f() end f()`:         "stack overflow",
 		`("%999999999d"):format(1)`:                         "invalid option",
-		`h:respond({[":status"] = "100"}, "")`:              "200-599",
 		`h:httpCall("none", {}, "")`:                        "cluster invalid",
 		`h.headers()`:                                       "object expected",
 		`coroutine.yield()`:                                 "unexpected yield",
@@ -291,6 +290,28 @@ func TestRequestContinuesAfterScriptError(t *testing.T) {
 		}
 		if !strings.Contains(log.String(), want) || !strings.Contains(log.String(), "the request continues") {
 			t.Errorf("%s: log %s, want %q", source, log, want)
+		}
+	}
+}
+
+func TestErrorInGuardFailsRequest(t *testing.T) {
+	const (
+		deny  = `function(h) h:respond({[":status"] = "403"}, "no") end`
+		check = ` function envoy_on_request(h) if h:headers():get("x-key"):lower() ~= "right" then `
+	)
+	for _, source := range []string{
+		check + `h:respond({[":status"] = "403"}, "no") end end`,
+		`local deny = ` + deny + check + `deny(h) end end`,
+		`Guard = {deny = ` + deny + `}` + check + `Guard.deny(h) end end`,
+		`local guard = setmetatable({}, {__index = {deny = ` + deny + `}})` + check + `guard.deny(h) end end`,
+		`package.preload.guard = function() return ` + deny + ` end` + check + `require("guard")(h) end end`,
+		`function envoy_on_request(h) h:respond({[":status"] = "100"}, "") end`,
+	} {
+		f, _ := buildFilter(t, scriptConfig(source))
+		x := filtertest.New("GET", "/")
+		action := f.Request(x)
+		if reply := x.TakeReply(); action != filter.Stop || reply.Status != 500 || f.errors.Value() != 1 {
+			t.Errorf("%s: Request() = %v with status %d and %d errors, want Stop, 500 and 1", source, action, reply.Status, f.errors.Value())
 		}
 	}
 }

@@ -2,11 +2,19 @@ package vm
 
 // ReachableNames returns the string constants, such as method names, of the
 // function fn and of the functions that it can reach through upvalues, global
-// variables and tables.
+// variables, tables, metatables and modules.
 func (s *State) ReachableNames(fn Value) map[string]bool {
 	names := map[string]bool{}
 	seen := map[any]bool{}
 	pending := []Value{fn}
+	var moduleTables []*Table
+	if pkg := s.globals.Field("package").Table(); pkg != nil {
+		for _, name := range [...]string{"loaded", "preload"} {
+			if modules := pkg.Field(name).Table(); modules != nil {
+				moduleTables = append(moduleTables, modules)
+			}
+		}
+	}
 	var visitCode func(*funcProto)
 	visitCode = func(p *funcProto) {
 		if seen[p] {
@@ -17,6 +25,9 @@ func (s *State) ReachableNames(fn Value) map[string]bool {
 			if name := c.asLuaString(); name != nil {
 				names[name.text] = true
 				pending = append(pending, s.globals.Get(c))
+				for _, modules := range moduleTables {
+					pending = append(pending, modules.Get(c))
+				}
 			}
 		}
 		for _, nested := range p.nestedFunctions {
@@ -35,6 +46,9 @@ func (s *State) ReachableNames(fn Value) map[string]bool {
 		} else if t := v.Table(); t != nil && !seen[t] {
 			seen[t] = true
 			pending = append(pending, t.array...)
+			if t.metatable != nil {
+				pending = append(pending, t.metatable.Value())
+			}
 			for _, e := range t.hashEntries {
 				pending = append(pending, e.value)
 			}
