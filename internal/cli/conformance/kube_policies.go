@@ -28,6 +28,7 @@ var configResources = []configResource{
 	{name: "serviceentries.networking.istio.io", kind: "ServiceEntry"},
 	{name: "gateways.gateway.networking.k8s.io", kind: "Gateway"},
 	{name: "envoyfilters.networking.istio.io", kind: "EnvoyFilter", isMeshWide: true, isOptional: true},
+	{name: "virtualservices.networking.istio.io", kind: "VirtualService", isOptional: true}, // for its rewrites
 }
 
 // filesHint is the way out for a user who may not read the mesh-wide settings.
