@@ -33,7 +33,9 @@ spec:
   rules:
   - when: [{key: "request.headers[accept]", values: [a, "b,c"]}]
   - when: [{key: "request.headers[x-team]", values: [a, "b,c"]}]
-  - from: [{source: {remoteIpBlocks: [192.0.2.1]}}]
+  # The client is no gateway, so its own address must be allowed too.
+  - from: [{source: {remoteIpBlocks: [192.0.2.1, 10.244.1.0/24]}}]
+    to: [{operation: {paths: [/x-forwarded-for]}}]
 `
 
 // TestOfflineAuthzAgreesOnRepeatedHeaders verifies that the policy tools predict
@@ -46,12 +48,12 @@ func TestOfflineAuthzAgreesOnRepeatedHeaders(t *testing.T) {
 	set, err := manifest.Read(files, manifest.Options{})
 	testutil.NoError(t, err)
 	evaluator := proxypath.Evaluator{Manifests: set, Normalization: pathnorm.Base}
-	predictStatus := func(service string, headers ...query.Header) int {
+	predictStatus := func(service, path string, headers ...query.Header) int {
 		target := manifest.TargetOptions{TargetName: "Service/default/" + service}
 		result, err := evaluator.Evaluate(proxypath.Options{TargetOptions: target}, &query.Query{
 			ClientIdentity: "cluster.local/ns/default/sa/sleep",
 			Method:         "GET",
-			Path:           "/",
+			Path:           path,
 			Port:           80,
 			SourceIP:       netip.MustParseAddr(m.ClientPod("sleep").IP),
 			Headers:        headers,
@@ -72,11 +74,11 @@ func TestOfflineAuthzAgreesOnRepeatedHeaders(t *testing.T) {
 		for _, service := range []string{"echo-v1", "echo-v2"} {
 			for _, first := range values {
 				for _, second := range values {
-					status := predictStatus(service,
+					status := predictStatus(service, "/"+name,
 						query.Header{Name: strings.ToUpper(name), Value: first},
 						query.Header{Name: name, Value: second})
 					m.RunFixtureLine(t,
-						fmt.Sprintf("GET %s:80/ %s:%q %s:%q => %d", service, name, first, name, second, status))
+						fmt.Sprintf("GET %s:80/%s %s:%q %s:%q => %d", service, name, name, first, name, second, status))
 				}
 			}
 		}

@@ -114,8 +114,21 @@ var trafficKinds = []struct {
 	port int
 	h2   bool
 }{
-	{"HTTP/1.1", 80, false}, {"HTTP/2", 81, true}, {"gateway", 80, false}, {"TCP", 90, false}, {"TLS", 443, false},
+	{"HTTP/1.1", 80, false}, {"HTTP/2", 81, true}, {"TCP", 90, false}, {"TLS", 443, false},
+	// These have x-forwarded-for, from a gateway and from an ordinary pod.
+	{"gateway", 80, false}, {"forged", 80, false},
 }
+
+// gatewayPod has the identity and the address range of the pod sleep.
+const gatewayPod = `
+apiVersion: v1
+kind: Pod
+metadata:
+  name: gateway
+  labels: {istio: ingressgateway, istio.io/dataplane-mode: none}
+spec: {serviceAccountName: sleep}
+status: {podIP: 10.244.1.9}
+`
 
 // A serviceTestingOnePolicyField is a Service with a single policy on one
 // attribute.
@@ -141,6 +154,9 @@ func (f *serviceTestingOnePolicyField) String() string {
 // shouldAllowTrafficKind reports whether the service's policy should allow
 // traffic of the given kind.
 func (f *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool {
+	if kind == "forged" {
+		return f.shouldAllowTrafficKind("gateway") && f.shouldAllowTrafficKind("HTTP/1.1")
+	}
 	if f.httpOnly && (kind == "TCP" || kind == "TLS") {
 		// istiod drops an HTTP condition from a DENY policy, and the whole rule
 		// from an ALLOW policy.
@@ -162,7 +178,7 @@ func (f *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool 
 // attribute.
 func TestDecisionsForEveryPolicyAttribute(t *testing.T) {
 	var services []*serviceTestingOnePolicyField
-	var manifests []string
+	manifests := []string{gatewayPod}
 	for _, a := range policyAttributes {
 		for form := range 8 {
 			f := &serviceTestingOnePolicyField{
@@ -203,9 +219,12 @@ spec:
 	for _, problem := range unsupportedConfigProblems(m.Waypoint.ConfigReport()) {
 		t.Errorf("unexpected unsupported configuration: %s", problem)
 	}
-	from := m.ClientPod("sleep")
 	for _, kind := range trafficKinds {
 		t.Run(strings.ReplaceAll(kind.name, "/", ""), func(t *testing.T) {
+			from := m.ClientPod("sleep")
+			if kind.name == "gateway" {
+				from = m.ClientPod("gateway")
+			}
 			// Use a new connection for each subtest, because the proxy closes a
 			// connection that resets too many tunnels in a short time.
 			defer from.hbonePool.Close()
@@ -248,7 +267,7 @@ func checkTrafficReachesApp(from *Pod, addr, kind string, h2 bool) (bool, error)
 		return false, err
 	}
 	r.Header.Set("X-Team", "web")
-	if kind == "gateway" {
+	if kind == "gateway" || kind == "forged" {
 		r.Header.Set("X-Forwarded-For", "192.0.2.7")
 	}
 	resp, err := c.Do(r)

@@ -27,7 +27,8 @@ const spellings = `/admin/users //admin/users /admin//users /%2fadmin/users /adm
 	/admin/users;x /admin/users/ /ADMIN/users /admin%5cusers /%61dmin/users /admin/users%20 /admin/users.
 	/admin/users%3fx /public/page /public/a%2Fb /public/a//b /public/Page/ /public/cart;jsessionid=1
 	/public/..%2fpublic/page
-	/public/..%2fadmin/users /public/%2e%2e;/admin/users /public/..;/admin/users /public//../admin/users /PUBLIC/page /other`
+	/public/..%2fadmin/users /public/%2e%2e;/admin/users /public/..;/admin/users /public//../admin/users /PUBLIC/page /other
+	/a.css /admin/users;.css /theme;v=2/a.css /users/7 /users/7;v=1 /users/7%2Ftokens /users/;v=1`
 
 // TestProxiesDifferOnlyInReadings expects Envoy to make the evaluator's plain decision, and
 // gowaypoint the one with readings. Both must forward the same path.
@@ -35,12 +36,14 @@ func TestProxiesDifferOnlyInReadings(t *testing.T) {
 	const (
 		admin     = `{"url_path": {"path": {"exact": "/admin/users"}}}`
 		public    = `{"url_path": {"path": {"prefix": "/public/"}}}`
+		wildcards = `{"url_path": {"path": {"suffix": ".css"}}}, {"url_path": {"path": {"safe_regex": {"regex": "/users/[^/]+"}}}}`
 		adminHost = `{"header": {"name": ":authority", "string_match": {"exact": "admin.example", "ignore_case": true}}}`
 	)
 	for _, c := range []struct{ name, action, permission string }{
 		{"DENY", "DENY", admin + "," + adminHost},
 		{"DENY with notPaths", "DENY", `{"not_rule": ` + public + `}`},
 		{"ALLOW", "ALLOW", public},
+		{"ALLOW with wildcards", "ALLOW", wildcards},
 		{"ALLOW with notPaths", "ALLOW", `{"not_rule": {"or_rules": {"rules": [` + admin + "," + adminHost + `]}}}`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
