@@ -5,9 +5,10 @@
 // with the objects that Envoy documents. Package vm is the interpreter.
 //
 // An ordinary script error is counted and logged, and the request continues, as
-// in Envoy. If a script exceeds one of the proxy's own limits, or fails on a
-// feature that only Envoy has, the request fails instead, because the script may
-// be a guard.
+// in Envoy. The request fails instead if the error is in an envoy_on_request that
+// can call respond. It also fails if a script exceeds one of the proxy's own
+// limits, or fails on a feature that only Envoy has, because the script may be a
+// guard.
 //
 // Configuration: envoy.extensions.filters.http.lua.v3.Lua (default_source_code
 // or inline_code, source_codes, clear_route_cache, filter_context) and, on
