@@ -61,6 +61,15 @@ func (an *analyzer) isAboutGateways(r *securityv1beta1.Rule) bool {
 	return holdsForAllSources || slices.ContainsFunc(conditions, holds)
 }
 
+// exemptsClients reports whether r is a DENY rule that exempts a client which is no gateway.
+func (an *analyzer) exemptsClients(r *securityv1beta1.Rule) bool {
+	listsClient := func(names clientNames) bool {
+		return slices.Contains(slices.Concat(an.gatewayKinds(names)...), noGateway)
+	}
+	sources, conditions := listedClients(r, true)
+	return an.isDenyPolicy() && slices.ContainsFunc(slices.Concat(sources, conditions), listsClient)
+}
+
 // singlesOutClients reports whether r applies only to clients that it names. They can
 // evade such a DENY rule by calling through the waypoint that it exempts.
 func singlesOutClients(r *securityv1beta1.Rule) bool {

@@ -130,3 +130,26 @@ func TestFindingNamesNoUnrelatedGateway(t *testing.T) {
 		}
 	}
 }
+
+func TestDenyThatExemptsWaypointAndClient(t *testing.T) {
+	t.Parallel()
+	const (
+		rule    = findingid.SeesWaypointIdentity
+		self    = "cluster.local/ns/shop/sa/waypoint"
+		exempts = self + ", cluster.local/ns/web/sa/site"
+	)
+	deniesAllBut := func(rule string) string { return shopPolicy("p", onCartPods+"action: DENY, "+rules(rule)) }
+	open := complete + deniesAllBut(from("notPrincipals: ["+exempts+"]"))
+	closeCart := shopPolicy("cart", onService+allowsWeb)
+	checkVerdicts(t, []verdictCase{
+		{"no policy at the waypoint", rule, lint.Warning, open},
+		{"a condition", rule, lint.Warning, complete + deniesAllBut(when("source.principal", "notValues: ["+exempts+"]"))},
+		{"namespace-wide", rule, lint.Warning, strings.Replace(open, onCartPods, "", 1)},
+		{"a dry run at the waypoint", rule, lint.Warning, open + asDryRun(closeCart)},
+		{"a second Service has no policy", rule, lint.Warning, open + closeCart + shopService("second", "", "ports: [{port: 80}]")},
+
+		{"a policy at the waypoint", rule, "", open + closeCart},
+		{"only the waypoint", rule, "", complete + deniesAllBut(from("notPrincipals: ["+self+"]"))},
+		{"only a metrics port", rule, "", complete + deniesAllBut(`{from: [{source: {notPrincipals: [`+exempts+`]}}], to: [{operation: {ports: ["9102"]}}]}`)},
+	})
+}

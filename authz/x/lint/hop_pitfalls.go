@@ -1,8 +1,13 @@
 package lint
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
@@ -34,8 +39,42 @@ func (l *linter) enforcementOf(p *lintedPolicy) istio.Enforcement {
 	e := l.findPolicyEnforcers(&p.Policy.Policy)
 	if p.lockout != nil {
 		e.Traps = slices.Insert(e.Traps, 0, *p.lockout)
+	} else if t, ok := l.findOpenService(p, &e); ok {
+		e.Traps = append(e.Traps, t)
 	}
 	return e
+}
+
+// findOpenService returns a pitfall if p denies all but a waypoint and some clients, while
+// that waypoint lets every client through. With a policy at the waypoint, those clients
+// probably just call the pods directly, as Prometheus does.
+func (l *linter) findOpenService(p *lintedPolicy, e *istio.Enforcement) (t istio.Pitfall, ok bool) {
+	if len(e.ClientExemptions) == 0 {
+		return t, false
+	}
+	restricts := func(other *lintedPolicy) bool {
+		isEnforced := !other.dryRun || p.dryRun
+		return isEnforced && other.action() != securityv1beta1.AuthorizationPolicy_AUDIT
+	}
+	byName := func(a, b istio.Object) int { return strings.Compare(a.String(), b.String()) }
+	for _, waypoint := range slices.SortedFunc(maps.Keys(p.hopsByWaypoint), byName) {
+		for _, hop := range p.hopsByWaypoint[waypoint] {
+			i := slices.IndexFunc(p.expandedRules, func(r dnf.ExpandedRule) bool {
+				return slices.Contains(e.ClientExemptions, r.RuleIndex) && isForClientsOf(&r, []proxypath.Hop{hop})
+			})
+			if i < 0 || slices.ContainsFunc(l.policiesAt(hop.Waypoint.Target.Target), restricts) {
+				continue
+			}
+			return istio.Pitfall{
+				ID:    findingid.SeesWaypointIdentity,
+				Field: fmt.Sprintf("rules[%d]", p.expandedRules[i].RuleIndex),
+				Text: fmt.Sprintf("The rule exempts %s and other clients, but no policy applies at that waypoint, so every client can reach %s through it.",
+					hop.Waypoint, hop.Waypoint.Target.Object),
+				Fix: "Add an ALLOW policy with targetRefs that lists the clients of the Service. Keep this policy for connections that bypass the waypoint.",
+			}, true
+		}
+	}
+	return t, false
 }
 
 // affectsTraffic reports whether the pitfall t, from the enforcement e of p, has an effect
@@ -48,6 +87,9 @@ func (l *linter) affectsTraffic(p *lintedPolicy, e *istio.Enforcement, t istio.P
 	}
 	switch t.ID {
 	case findingid.SeesWaypointIdentity:
+		if open, ok := l.findOpenService(p, e); ok && t == open {
+			return true
+		}
 		return p.lockout == nil && slices.ContainsFunc(p.expandedRules, missesClients)
 	case findingid.SelectorBehindWaypoint, findingid.NamespaceWideNotAtWaypoint:
 		hasNoRules := len(p.expandedRules) == 0
