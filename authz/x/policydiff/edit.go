@@ -35,6 +35,8 @@ type edit struct {
 	laterPatch istio.Version
 	// digest identifies everything that differs between the evaluated objects.
 	digest func() string
+	// hasConfirmedWaypoint returns the result of [findConfirmedWaypoints] for the new revision.
+	hasConfirmedWaypoint func() map[istio.Object]bool
 }
 
 func newEdit(revisions Pair[revision], o DiffOptions) (e *edit, err error) {
@@ -114,6 +116,7 @@ func (e *edit) findDifferences() {
 	e.digest = sync.OnceValue(func() string {
 		return e.before.DigestOfAdditions(e.after.Set) + e.after.DigestOfAdditions(e.before.Set)
 	})
+	e.hasConfirmedWaypoint = sync.OnceValue(func() map[istio.Object]bool { return findConfirmedWaypoints(e.after.Set) })
 }
 
 // isPolicyChanged reports whether the policy "namespace/name" differs between the revisions.

@@ -7,11 +7,16 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // Files may lack objects, and a wrong guess about one can hide an edit: pods that admit only
 // an unknown waypoint seem to deny every request, before and after. If stage 3 finds no
-// change, this file therefore repeats it with nothing but the policies.
+// change, this file therefore repeats it with nothing but the policies and the Services' ports.
+//
+// A request that only this second comparison newly allows always counts. One that it newly
+// denies counts only if the input has a gap. Otherwise, a default deny or any other
+// precaution would make the result for a complete mesh incomplete.
 
 // anyWaypoint names a waypoint to which only the policies for all waypoints apply.
 const anyWaypoint = "*/*"
@@ -38,12 +43,87 @@ func (e *edit) findMaskedChanges(c *Compared) ([]string, error) {
 			return nil, err
 		}
 		for _, r := range compared.results {
-			if r.err == nil && r.difference.hasChanges() && e.concernsTarget(r, c) {
+			if r.err != nil || !r.difference.hasChanges() || !e.concernsTarget(r, c) {
+				continue
+			}
+			if !hasTargetRefs || e.mayBeReal(r) {
 				masked = append(masked, r.destination.Object)
 			}
 		}
 	}
 	return objectNames(masked), nil
+}
+
+// mayBeReal reports whether the changes in r, a result for the policies with targetRefs
+// alone, may occur in the mesh that the input describes.
+func (e *edit) mayBeReal(r taskResult) bool {
+	o := r.destination.Object
+	if g := e.after.GatewayByName(o.Namespace, o.Name); o.Kind == "Gateway" && g != nil && !g.IsWaypoint() {
+		return false // No other proxy comes first, and stage 3 has compared it.
+	}
+	mayOpen := func(c DecisionChange) bool { return c.ChangeInPermissiveness() >= 0 }
+	return slices.ContainsFunc(r.difference.Changes, mayOpen) || e.confirmedServices(o) == nil
+}
+
+// confirmedServices returns the Services whose requests pass the destination o, which is a
+// Service or a waypoint. It returns nil if the input casts doubt on which those are.
+func (e *edit) confirmedServices(o istio.Object) (all []istio.Object) {
+	set := e.after.Set
+	if o.Kind != "Gateway" {
+		if e.hasConfirmedWaypoint()[o] {
+			return []istio.Object{o}
+		}
+		return nil
+	}
+	isAny := o.Name == "*"
+	for i := range set.Mesh.Services {
+		s := &set.Mesh.Services[i]
+		uses := s.Waypoint != nil && (isAny || manifest.GatewayObject(s.Waypoint.Namespace, s.Waypoint.Name) == o)
+		mayUse := uses || isAny || s.Namespace == o.Namespace
+		needsWaypoint := s.Waypoint != nil || s.WaypointUnknown || set.IsTargeted(s.Object)
+		// The clients of a headless Service connect to the addresses of its pods.
+		if !mayUse || !needsWaypoint || (s.Headless && len(s.Selector) > 0) {
+			continue
+		}
+		if !e.hasConfirmedWaypoint()[s.Object] {
+			return nil
+		}
+		if uses {
+			all = append(all, s.Object)
+		}
+	}
+	return all
+}
+
+// findConfirmedWaypoints returns the Services for which set has a label, the waypoint that
+// it names, and no policy with which the pods deny that waypoint. Pods that do deny it
+// suggest that a command has moved the Service to another one.
+func findConfirmedWaypoints(set *manifest.Set) map[istio.Object]bool {
+	confirmed := map[istio.Object]bool{}
+	evaluator := proxypath.Evaluator{Manifests: set}
+	isDenied := func(hop proxypath.Hop) bool {
+		_, denies := evaluator.DeniesHop(hop)
+		return denies
+	}
+	for _, hops := range proxypath.FindHops(set) {
+		s := set.Service(hops[0].Waypoint.Target.Object)
+		if s == nil || s.Waypoint == nil || s.WaypointUnknown {
+			continue
+		}
+		hasGateway := set.GatewayByName(s.Waypoint.Namespace, s.Waypoint.Name) != nil
+		confirmed[s.Object] = hasGateway && !slices.ContainsFunc(hops, isDenied)
+	}
+	return confirmed
+}
+
+// trafficAlone is like [TrafficTo] for a destination of the policies alone. It has the ports
+// that the whole input shows, because a rule for other ports cannot matter.
+func (e *edit) trafficAlone(destination istio.Object) []Traffic {
+	behind := []istio.Object{destination}
+	if destination.Kind == "Gateway" {
+		behind = e.confirmedServices(destination)
+	}
+	return trafficToAll(behind, e.before.Set, e.after.Set)
 }
 
 // maxMaskedNames is the number of destinations that fit in one message.

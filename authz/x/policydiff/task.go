@@ -121,6 +121,9 @@ func (b *taskBuilder) findProxies(t *task, old istio.Object) (err error) {
 // trafficTo is like [TrafficTo], but also fills in the other options of [Compare].
 func (b *taskBuilder) trafficTo(destination istio.Object) []Traffic {
 	all := TrafficTo(destination, b.before.Set, b.after.Set)
+	if b.whole != nil && destination.Kind != "Workload" {
+		all = b.whole.trafficAlone(destination)
+	}
 	if b.options.TCP {
 		i := max(slices.IndexFunc(all, func(t Traffic) bool { return t.TCP }), 0)
 		all = []Traffic{{TCP: true, Options: all[i].Options}}

@@ -20,6 +20,11 @@ type Traffic struct {
 // TrafficTo returns the protocols and ports on which destination may receive
 // traffic in either set.
 func TrafficTo(destination istio.Object, before, after *manifest.Set) []Traffic {
+	return trafficToAll([]istio.Object{destination}, before, after)
+}
+
+// trafficToAll is like [TrafficTo] for the traffic to any of destinations.
+func trafficToAll(destinations []istio.Object, before, after *manifest.Set) []Traffic {
 	http := Traffic{}
 	tcp := Traffic{TCP: true}
 	sniffed := Traffic{TCP: true, Undeclared: true}
@@ -28,7 +33,7 @@ func TrafficTo(destination istio.Object, before, after *manifest.Set) []Traffic 
 			*list = append(*list, port)
 		}
 	}
-	for _, set := range []*manifest.Set{before, after} {
+	addPorts := func(set *manifest.Set, destination istio.Object) {
 		for _, p := range set.Ports(destination) {
 			if !p.HTTP {
 				add(&tcp.Ports, p.Number)
@@ -46,6 +51,10 @@ func TrafficTo(destination istio.Object, before, after *manifest.Set) []Traffic 
 				}
 			}
 		}
+	}
+	for _, destination := range destinations {
+		addPorts(before, destination)
+		addPorts(after, destination)
 	}
 	if http.Ports == nil && tcp.Ports == nil {
 		sniffed.ExtraPorts = http.ExtraPorts

@@ -184,3 +184,36 @@ func TestDiffStatesTokenAssumptionOfAnyVariant(t *testing.T) {
 	}
 	expectAuthzOutput(t, exitDenied, assumesTokens, "diff", "a", "b")
 }
+
+func TestDiffOfCompleteMeshIsDefinite(t *testing.T) {
+	const (
+		deniesDelete = ", action: DENY, rules: [{to: [{operation: {methods: [DELETE]}}]}]"
+		deniesOther  = ", action: DENY, rules: [{from: [{source: {namespaces: [other]}}]}]"
+		onClass      = "targetRefs: [{group: gateway.networking.k8s.io, kind: GatewayClass, name: istio-waypoint}]"
+	)
+	withPort := strings.Replace(deniesDelete, "[DELETE]", `[DELETE], ports: ["80"]`, 1)
+	policy := func(spec string) string { return policyYAML("edited", spec) }
+	meshWide := func(spec string) string {
+		return strings.Replace(policy(spec), "namespace: shop", "namespace: istio-system", 1)
+	}
+	mesh := waypointMesh() + allowRulesYAML("clients", cartTargetRef, frontRule)
+	complete := mesh + podsAdmitYAML("shop/waypoint")
+	moved := mesh + podsAdmitYAML("shop/l7") // A command has moved the Service to that waypoint.
+	var all []commandCase
+	for name, edit := range map[string][2]string{
+		"port at the Service":           {policy(cartTargetRef + deniesDelete), policy(cartTargetRef + withPort)},
+		"port at the Gateway":           {policy(waypointTargetRef + deniesDelete), policy(waypointTargetRef + withPort)},
+		"port at all waypoints":         {meshWide(onClass + deniesDelete), meshWide(onClass + withPort)},
+		"default deny at the Gateway":   {"", policy(waypointTargetRef)},
+		"default deny at all waypoints": {"", meshWide(onClass)},
+		"DENY of a denied client":       {"", policy(waypointTargetRef + deniesOther)},
+		"DENY moves to the Gateway":     {policy(cartTargetRef + deniesDelete), policy(waypointTargetRef + deniesDelete)},
+	} {
+		all = append(all, commandCase{name, editedFiles(complete, edit[0], edit[1]), diffOldAndNew, exitOK, plainProof})
+	}
+	runCommandCases(t, append(all,
+		commandCase{"opening at a moved Service", editedFiles(moved, policy(cartTargetRef+deniesDelete), ""), diffOldAndNew, exitError, cartIsMasked},
+		commandCase{"closing at a moved Service", editedFiles(moved, "", policy(cartTargetRef+deniesDelete)), diffOldAndNew, exitError, cartIsMasked},
+		commandCase{"default deny is removed", editedFiles(complete, policy(waypointTargetRef), ""), diffOldAndNew, exitError, "Gateway/shop/waypoint"},
+	))
+}
