@@ -1,8 +1,46 @@
 package manifest
 
 import (
+	"slices"
 	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	meshconfig "istio.io/api/mesh/v1alpha1"
 )
+
+// omissions says what the inline values of a Helm release leave to its other sources.
+type omissions struct {
+	valuesFiles bool // any setting that the inline values lack
+	providers   bool // the extension providers
+}
+
+// findOmissions returns the omissions of mesh, the MeshConfig in the inline values. release
+// is the field helm of an Argo CD source, the spec of a HelmRelease, or nil.
+func findOmissions(mesh, release *documentNode) omissions {
+	setsProviders := func(parameter *documentNode) bool {
+		name := parameter.stringField("name")
+		return name == "meshConfig" || strings.HasPrefix(name, "meshConfig.extensionProviders")
+	}
+	parameters := slices.Concat(release.memberValue("parameters").elements(), release.memberValue("fileParameters").elements())
+	files := slices.Concat(release.memberValue("valueFiles").elements(), release.memberValue("valuesFrom").elements())
+	// An inline list replaces the one in a file.
+	mayBeInFiles := len(files) > 0 && mesh.memberValue("extensionProviders") == nil
+	return omissions{
+		valuesFiles: len(files) > 0,
+		providers:   mayBeInFiles || slices.ContainsFunc(parameters, setsProviders),
+	}
+}
+
+// withDefaults returns a copy of config whose unset fields are those of defaults.
+func withDefaults(config, defaults *meshconfig.MeshConfig) *meshconfig.MeshConfig {
+	out := proto.CloneOf(defaults)
+	config.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+		out.ProtoReflect().Set(field, value)
+		return true
+	})
+	return out
+}
 
 // withHelmParameters returns the MeshConfig mesh, which may be nil, with the changes that
 // the parameters of an Argo CD Application make to identities, paths and the root namespace.

@@ -154,10 +154,6 @@ func (u *Uncompared) addUnevaluatedObjects(e *edit, r taskResult) {
 		u.add("mutual TLS of "+first.Name, "the pods of "+first.Name+" start or stop requiring mutual TLS, "+
 			"but plaintext calls to them were not compared: add their workload to the input", e.digest())
 	}
-	if d.TestsPodAddress {
-		u.add("pod addresses", "the edit concerns pods whose own policy tests destination.ip, "+
-			"and their addresses were not compared", e.digest())
-	}
 	if d.Coverage.SearchLimitReached {
 		u.Edits = append(u.Edits, UncomparedEdit{
 			Subject:       "search limit",

@@ -448,7 +448,7 @@ func (f *pathFinder) findInboundProxyOfPods(
 		GatewayOrWorkload: c.workloadRef,
 		Target:            f.newTarget(f.foundPaths.Destination),
 		ReceivesPlaintext: f.client.outsideMesh,
-		podIPs:            f.manifests.PodIPs(&w),
+		podIPs:            f.manifests.InFamiliesOf(f.backend, f.manifests.PodIPs(&w)),
 	}
 	p.PrecedingRules = f.rules
 	if mode == istio.HasSidecar {

@@ -32,6 +32,8 @@ const (
 type MissingFact struct {
 	Fact
 	Values []string
+
+	areReal bool // the input has these values, so they are not just examples
 }
 
 // MissingFacts lists the facts that one query lacks.
@@ -68,11 +70,11 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 	if q.Host == "" && !a.IsPlainTCP {
 		facts.add(Host, witness.Hosts(all))
 	}
-	if !q.SourceIP.IsValid() {
-		facts.add(ClientAddress, sourceAddresses(q, direct, seesForwardedFor, clientAddresses))
+	if values := sourceAddresses(q, direct, seesForwardedFor, clientAddresses); !q.SourceIP.IsValid() && values != nil {
+		facts = append(facts, MissingFact{Fact: ClientAddress, Values: values, areReal: len(clientAddresses) > 0})
 	}
 	if !q.DestinationIP.IsValid() {
-		facts.add(DestinationAddress, formatAddresses(witness.Addresses(atWaypoint, dnf.DestinationIP)))
+		facts.add(DestinationAddress, formatAddresses(e.dialedAddresses(a, atWaypoint)))
 	}
 	facts.add(PodAddress, formatAddresses(e.podAddresses(a, q)))
 	waypointAddresses := e.Manifests.AddressesOf(waypoints...)
@@ -85,9 +87,9 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 	return facts
 }
 
-// FindMissingFactsAt is like [Evaluator.FindMissingFacts] for a single proxy that sees the
+// findMissingFactsAt is like [Evaluator.FindMissingFacts] for a single proxy that sees the
 // client, knows the port, and enforces policies.
-func FindMissingFactsAt(policies []istio.Policy, q *query.Query) (facts MissingFacts) {
+func findMissingFactsAt(policies []istio.Policy, q *query.Query) (facts MissingFacts) {
 	tested := constraintsOf(policies)
 	if q.Host == "" && !q.IsTCPConnection {
 		facts.add(Host, witness.Hosts(tested))
@@ -103,26 +105,15 @@ func FindMissingFactsAt(policies []istio.Policy, q *query.Query) (facts MissingF
 
 func (facts *MissingFacts) add(f Fact, values []string) {
 	if len(values) > 0 {
-		*facts = append(*facts, MissingFact{f, values})
+		*facts = append(*facts, MissingFact{Fact: f, Values: values})
 	}
-}
-
-// TestsPodAddress reports whether a policy of p tests the address of p's own pod. It returns
-// false if the policies are invalid.
-func (e *Evaluator) TestsPodAddress(p *Proxy) bool {
-	rules, err := e.CompiledRulesForProxy(p)
-	if err != nil || p.Enforcer == istio.ByWaypoint {
-		return false
-	}
-	isAddress := func(c dnf.Constraint) bool { return c.Attribute.Kind == dnf.DestinationIP }
-	return slices.ContainsFunc(e.constraintsAt(&ProxyResult{Proxy: p, Rules: rules}), isAddress)
 }
 
 // constraintsAt returns the conditions on facts in the policies of the proxy of r.
 func (e *Evaluator) constraintsAt(r *ProxyResult) []dnf.Constraint {
 	if !r.Rules.hasConstraints {
 		isForOthers := func(p istio.Policy) bool { return !r.Target.IsSelectedBy(p.Namespace, p.Spec) }
-		r.Rules.constraints = constraintsOf(slices.DeleteFunc(e.Manifests.PoliciesFor(&r.Target.Target), isForOthers))
+		r.Rules.constraints = constraintsOf(slices.DeleteFunc(e.policiesOf(r.Proxy), isForOthers))
 		r.Rules.hasConstraints = true
 	}
 	return r.Rules.constraints
@@ -155,6 +146,16 @@ func sourceAddresses(q *query.Query, tested []dnf.Constraint, seesForwardedFor b
 	return formatAddresses(possible)
 }
 
+// dialedAddresses returns the addresses to try for the destination of a, at the waypoints
+// that test the given constraints. Those are the known ones, if there are any.
+func (e *Evaluator) dialedAddresses(a *AuthzResultsByPath, tested []dnf.Constraint) []netip.Addr {
+	possible := witness.Addresses(tested, dnf.DestinationIP)
+	if known := e.Manifests.ClusterIPs(a.Destination); possible != nil && known != nil {
+		return known
+	}
+	return possible
+}
+
 // podAddresses returns the addresses to try for the pods whose policies test their own
 // address. Those are the known ones, if there are any.
 func (e *Evaluator) podAddresses(a *AuthzResultsByPath, q *query.Query) (all []netip.Addr) {
@@ -169,7 +170,19 @@ func (e *Evaluator) podAddresses(a *AuthzResultsByPath, q *query.Query) (all []n
 		case r.podIPs != nil:
 			all = append(all, r.podIPs...)
 		default:
-			all = append(all, possible...)
+			isForNoPod := func(a netip.Addr) bool { return a.IsLoopback() || a.IsLinkLocalUnicast() }
+			all = append(all, slices.DeleteFunc(possible, isForNoPod)...)
+		}
+	}
+	// A request keeps the family of the address that the client dials.
+	dialed := e.Manifests.ClusterIPs(a.Destination)
+	if q.DestinationIP.IsValid() {
+		dialed = []netip.Addr{q.DestinationIP}
+	}
+	if len(dialed) == 1 {
+		hasFamily := func(a netip.Addr) bool { return a.Is4() == dialed[0].Is4() }
+		if slices.ContainsFunc(all, hasFamily) {
+			all = slices.DeleteFunc(all, func(a netip.Addr) bool { return !hasFamily(a) })
 		}
 	}
 	slices.SortFunc(all, netip.Addr.Compare)
@@ -245,6 +258,7 @@ func (facts MissingFacts) Apply(q query.Query, indexes []int) query.Query {
 			q.WaypointIP = netip.MustParseAddr(value)
 		case PodAddress:
 			q.PodIP = netip.MustParseAddr(value)
+			q.PrefersKnownPodIP = q.PodIP != q.DestinationIP
 		case Port:
 			q.Port = uint16(port)
 		case TargetPort:
@@ -259,9 +273,7 @@ const maxTrials = 20_000
 
 // Try decides q for all combinations of values. It returns the indexes of the facts that
 // change the outcome, and for each outcome one combination for [MissingFacts.Apply].
-func (facts MissingFacts) Try(
-	q query.Query, decide func(query.Query) (outcome string, err error),
-) (deciding []int, examples [][]int, err error) {
+func (facts MissingFacts) Try(q query.Query, decide Decider) (deciding []int, examples [][]int, err error) {
 	var outcomes []string
 	indexes := make([]int, len(facts))
 	for n := range maxTrials {
@@ -295,16 +307,4 @@ func (facts MissingFacts) Try(
 		deciding = append(deciding, i)
 	}
 	return deciding, examples, nil
-}
-
-// Outcome evaluates q, and returns a text that is equal for requests with equal decisions.
-func (e *Evaluator) Outcome(o Options, q *query.Query) (string, error) {
-	result, err := e.Evaluate(o, q)
-	if err != nil {
-		return "", err
-	}
-	if decision, _ := result.PolicyDecision(); decision != DependsOnProxyPath {
-		return string(decision), nil
-	}
-	return result.DescribeOutcomes(), nil
 }

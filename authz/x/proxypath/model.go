@@ -2,7 +2,6 @@ package proxypath
 
 import (
 	"fmt"
-	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -153,9 +152,7 @@ func (p *Proxy) view(v solver.View, port uint16) solver.View {
 	case p.Port != port:
 		v.Fix(solver.Port, fmt.Sprint(p.Port))
 	}
-	if p.Enforcer != istio.ByWaypoint {
-		v.Fix(solver.DestinationIP, addressText(seen.Destination().Addr()))
-	}
+	v.AtPod = p.Enforcer != istio.ByWaypoint
 	if p.ReceivesPlaintext || p.WaypointIdentity != "" {
 		v.Fix(solver.Identity, seen.Identity())
 	}
@@ -166,13 +163,6 @@ func (p *Proxy) view(v solver.View, port uint16) solver.View {
 		v = rule.ApplyToView(v)
 	}
 	return v
-}
-
-func addressText(a netip.Addr) string {
-	if !a.IsValid() {
-		return ""
-	}
-	return a.String()
 }
 
 // ListenerPorts returns the ports of a destination that is a gateway, if the paths

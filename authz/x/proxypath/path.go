@@ -59,6 +59,9 @@ type Options struct {
 	// Anonymous makes an empty ClientIdentity mean a client that has no identity.
 	// Pods that require mutual TLS reject it, even if they have a waypoint.
 	Anonymous bool
+	// ClientMayBeWaypoint is true for a connection that the pods have logged. If it comes
+	// from their waypoint, the results of [Evaluator.Evaluate] omit that waypoint.
+	ClientMayBeWaypoint bool
 	// DefaultPodMode is the data plane mode of pods for which the input does
 	// not specify one. ModeUnknown and the zero value, NotInMesh, both produce
 	// one path for each possible mode.
@@ -227,11 +230,10 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 
 // podIP returns the address of the pod at which p receives q, if q has one.
 func (p *Proxy) podIP(q *query.Query) netip.Addr {
-	isDialed := q.PodIP == q.DestinationIP
-	if !q.PodIP.IsValid() || isDialed || p.podIPs == nil || slices.Contains(p.podIPs, q.PodIP) {
+	if !q.PrefersKnownPodIP || p.podIPs == nil || slices.Contains(p.podIPs, q.PodIP) {
 		return q.PodIP
 	}
-	return p.podIPs[0] // q.PodIP belongs to the pods on another path
+	return p.podIPs[0]
 }
 
 // addPodsOf makes p stand for the pods of other too.

@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"net/netip"
 	"slices"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
@@ -65,6 +66,9 @@ func OpenThroughWaypoint(suggested *manifest.Set, policies []GeneratedPolicy) (o
 	return open
 }
 
+// strangerAddress is reserved for documentation, so no allowlist has it.
+var strangerAddress = netip.MustParseAddr("203.0.113.7")
+
 // isOpen reports whether any client in the mesh can call the target of r.
 func (r *Replayer) isOpen() bool {
 	stranger := Summary{Count: 1, Called: true}
@@ -83,6 +87,7 @@ func (r *Replayer) isOpen() bool {
 		e := stranger.ToLogEntry()
 		// The stranger chooses the method, path and host, and has nothing else.
 		e.Logged |= SourceIP | RemoteIP | DestinationIP | SNI | UserAgent | attributeNeverLogged
+		e.SourceIP = strangerAddress
 		d, err := r.Decide(e)
 		return err == nil && d.Decision != Denied
 	})

@@ -88,3 +88,32 @@ func TestMeshConfigInArgoCDValues(t *testing.T) {
 		{"another chart", with("sources: [{chart: istiod}, {chart: ztunnel, " + values + "}]"), check, exitOK, "ALLOW"},
 	})
 }
+
+func TestInlineValuesArePartOfMeshConfig(t *testing.T) {
+	const (
+		check   = "check . --for shop/cart --source web/front"
+		logging = "values: 'meshConfig: {accessLogFile: /dev/stdout}'"
+		other   = "values: 'meshConfig: {extensionProviders: [{name: other, envoyExtAuthzGrpc: {service: a.b.c, port: 1}}]}'"
+		inFile  = "valueFiles: [$values/istiod.yaml], "
+	)
+	with := func(helm, valuesFile string) map[string]string {
+		files := filesFromManifests(sidecarMesh(), policyYAML("sso", cartSelector+", action: CUSTOM, provider: {name: sso}, rules: [{}]"),
+			objectYAML("argoproj.io/v1alpha1", "Application", "mesh", "", "source: {chart: istiod, helm: {"+helm+"}}"))
+		if valuesFile != "" {
+			files["istiod.yaml"] = "meshConfig: {" + valuesFile + "}"
+		}
+		return files
+	}
+	const asksProvider = `extension provider "sso" makes the final decision`
+	inParameters := "parameters: [{name: 'meshConfig.extensionProviders[1].name', value: sso}], "
+	provider := "extensionProviders: [{name: sso, envoyExtAuthzGrpc: {service: a.b.c, port: 1}}]"
+	runCommandCases(t, []commandCase{
+		{"parameters", with(inParameters+logging, ""), check, exitOK, asksProvider},
+		{"parameters extend the list", with(inParameters+other, ""), check, exitOK, asksProvider},
+		{"lint with parameters", with(inParameters+other, ""), "lint .", exitOK, "!is not defined"},
+		{"file in another repository", with(inFile+logging, ""), check, exitOK, asksProvider},
+		{"file in the input", with(inFile+logging, provider), check, exitOK, asksProvider},
+		{"no other source", with(logging, ""), check, exitDenied, "missing or invalid"},
+		{"inline list replaces the file's", with(inFile+other, ""), check, exitDenied, "missing or invalid"},
+	})
+}

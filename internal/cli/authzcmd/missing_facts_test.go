@@ -43,6 +43,13 @@ func TestWaypointThatMayBeEnrolledElsewhere(t *testing.T) {
 		{"settled by the cluster", nil, "check" + checkAdmin + fakeKubectl(t, ambient, waypoint), exitOK, "ALLOW"},
 		{"istioctl", script("istioctl waypoint apply -n shop --enroll-namespace\n"), check, exitError, "DEPENDS"},
 		{"kubectl", script("kubectl label ns shop istio.io/use-waypoint=waypoint\n"), check, exitError, "DEPENDS"},
+		{"istioctl for another namespace", script("istioctl waypoint apply -n egress --enroll-namespace\n"), check, exitOK, "ALLOW"},
+		{"long flag for another namespace", script(`istioctl waypoint apply --enroll-namespace --namespace="egress"`), check, exitOK, "ALLOW"},
+		{"kubectl for other namespaces", script("kubectl label ns a b istio.io/use-waypoint=waypoint\n"), check, exitOK, "ALLOW"},
+		{"Service in another namespace", script("kubectl -n a label svc cart istio.io/use-waypoint=waypoint\n"), check, exitOK, "ALLOW"},
+		{"variable", script("istioctl waypoint apply -n $NS --enroll-namespace\n"), check, exitError, "DEPENDS"},
+		{"name with a variable", script("kubectl label ns a sh$ENV istio.io/use-waypoint=waypoint\n"), check, exitError, "DEPENDS"},
+		{"current namespace", script("kubectl get pods -n a && istioctl waypoint apply --enroll-namespace\n"), check, exitError, "DEPENDS"},
 		{"comment", script("# kubectl label ns shop istio.io/use-waypoint=waypoint\n"), check, exitOK, "ALLOW"},
 		{"unknown class", filesFromManifests(shopNamespaceYAML(useWaypointLabels), base, gatewayYAML("waypoint", "other", "")),
 			check, exitError, "DEPENDS"},
@@ -217,6 +224,7 @@ func TestRuleOnPodAddress(t *testing.T) {
 			"spec: {containers: [{name: app}]}, status: {podIP: '%s'}}\n", name, ip)
 	}
 	dualStack := strings.Replace(pod("a", "10.1.0.7"), "podIP:", "podIPs: [{ip: 10.1.0.7}, {ip: 'fd00::7'}], podIP:", 1)
+	bothFamilies := strings.Replace(ambient, "selector:", "ipFamilyPolicy: RequireDualStack, selector:", 1)
 	denyBoth := strings.Replace(deny, "10.1.0.0/16", "10.1.0.0/16, 'fd00::/64'", 1)
 	only := func(name, ip string) string {
 		return policyYAML(name, "selector: {matchLabels: {id: "+name+"}}, rules: [{when: [{key: destination.ip, values: ["+ip+"]}]}]")
@@ -238,8 +246,9 @@ func TestRuleOnPodAddress(t *testing.T) {
 		{"denied pod", ambient + pod("a", "10.1.0.7") + deny, service, "", "deny"},
 		{"pods that agree", ambient + pod("a", "10.1.0.7") + pod("b", "10.1.0.8") + allow, service, "", "allow"},
 		{"pods that differ", ambient + pod("a", "10.1.0.7") + pod("b", "10.2.0.7") + allow, service, "", missing},
-		{"one address of two denied", ambient + dualStack + deny, service, "", missing},
-		{"both addresses denied", ambient + dualStack + denyBoth, service, "", "deny"},
+		{"one address of two denied", bothFamilies + dualStack + deny, service, "", missing},
+		{"the address of the Service's family denied", ambient + dualStack + deny, service, "", "deny"},
+		{"both addresses denied", bothFamilies + dualStack + denyBoth, service, "", "deny"},
 		{"one pod without an address", ambient + pod("a", "10.1.0.7") + pod("b", "") + allow, service, "", missing},
 		{
 			"a policy for each pod",
@@ -275,7 +284,7 @@ func TestRuleOnPodAddress(t *testing.T) {
 	runCommandCases(t, cases)
 }
 
-func TestDiffProvesNothingAboutPodAddress(t *testing.T) {
+func TestDiffShowsChangeAtPodAddress(t *testing.T) {
 	allow := func(target, block string) string {
 		return waypointMesh() + policyYAML("p", target+", rules: [{when: [{key: destination.ip, values: ["+block+"]}]}]")
 	}
@@ -283,11 +292,11 @@ func TestDiffProvesNothingAboutPodAddress(t *testing.T) {
 		return map[string]string{"a.yaml": before, "b.yaml": after}
 	}
 	atPods := allow(cartSelector, "10.1.0.0/16")
-	const diff, uncompared = "diff a.yaml b.yaml", "their addresses were not compared"
+	const diff, atPod = "diff a.yaml b.yaml", "at the pod 10."
 	runCommandCases(t, []commandCase{
-		{"edited block", edit(atPods, allow(cartSelector, "10.0.0.0/8")), diff, exitError, uncompared},
-		{"removed denial", edit(atPods+policyYAML("none", cartSelector+denyAllSpec), atPods), diff, exitError, uncompared},
+		{"edited block", edit(atPods, allow(cartSelector, "10.0.0.0/8")), diff, exitDenied, atPod},
+		{"removed denial", edit(atPods+policyYAML("none", cartSelector+denyAllSpec), atPods), diff, exitDenied, atPod},
 		{"no edit", edit(atPods, atPods), diff, exitOK, "no changes"},
-		{"at a waypoint", edit(allow(cartTargetRef, "10.1.0.0/16"), allow(cartTargetRef, "10.0.0.0/8")), diff, exitDenied, "!" + uncompared},
+		{"at a waypoint", edit(allow(cartTargetRef, "10.1.0.0/16"), allow(cartTargetRef, "10.0.0.0/8")), diff, exitDenied, "!" + atPod},
 	})
 }

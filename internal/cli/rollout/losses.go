@@ -275,7 +275,7 @@ func (sn *Snapshot) admitsOnly(n *Snapshot, service istio.Object, a, b string) (
 		}
 		for _, path := range paths.Paths {
 			for i := range path.Proxies {
-				q := query.Query{IsTCPConnection: true, Port: port.Number, ClientIdentity: a}
+				q := query.Query{IsTCPConnection: true, Port: port.Number, ClientIdentity: a, PrefersKnownPodIP: true}
 				resultA, errA := evaluator.EvaluateAt(&path.Proxies[i], q)
 				q.ClientIdentity = b
 				resultB, errB := evaluator.EvaluateAt(&path.Proxies[i], q)

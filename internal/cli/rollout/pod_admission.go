@@ -3,6 +3,7 @@ package rollout
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
@@ -13,7 +14,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // This file checks that ztunnel lets a waypoint connect to the pods behind it.
@@ -25,6 +25,8 @@ type admission struct {
 	identity string // of the waypoint, if a port is closed
 	// causes holds the DENY rules that close a port, or the zero value if no ALLOW rule matches.
 	causes []authz.Source
+	// isUncertain is true if a port is closed only for some addresses or target ports.
+	isUncertain bool
 }
 
 // findAdmission returns the admission of d. After an error, the result covers the
@@ -33,53 +35,65 @@ func findAdmission(set *manifest.Set, d istio.Object) (admission, error) {
 	ports := set.Ports(d)
 	a := admission{ports: len(ports)}
 	evaluator := proxypath.Evaluator{Manifests: set}
+	options := pathOptions(set, d, true)
+	findDenials := func(q query.Query) ([]proxypath.ProxyResult, error) {
+		results, err := evaluator.Evaluate(options, &q)
+		if err != nil {
+			return nil, err
+		}
+		admits := func(p proxypath.ProxyResult) bool { return !isDenialByZtunnel(p) || p.WaypointIdentity == "" }
+		return slices.DeleteFunc(slices.Concat(results.Results...), admits), nil
+	}
 	for _, port := range ports {
-		q := &query.Query{IsTCPConnection: true, Port: port.Number}
-		results, err := evaluator.Evaluate(pathOptions(set, d, true), q)
+		q := query.Query{IsTCPConnection: true, Port: port.Number}
+		asGiven, err := evaluator.Evaluate(options, &q)
 		if err != nil {
 			return a, err
 		}
-		for _, p := range slices.Concat(results.Results...) {
-			if isDenialByZtunnel(p) && p.WaypointIdentity != "" {
+		facts := evaluator.FindMissingFacts(asGiven, &q, nil)
+		deciding, _, err := facts.Try(q, func(trial query.Query) (string, error) {
+			denials, err := findDenials(trial)
+			for _, p := range denials {
 				a.identity = p.WaypointIdentity
-				a.causes = append(a.causes, p.Verdict.Source)
+				if !slices.Contains(a.causes, p.Verdict.Source) {
+					a.causes = append(a.causes, p.Verdict.Source)
+				}
 				addOnce(&a.closed, "%d", port.Number)
 			}
+			return strconv.FormatBool(len(denials) > 0), err
+		})
+		if err != nil {
+			return a, err
 		}
+		a.isUncertain = a.isUncertain || deciding != nil
 	}
 	return a, nil
 }
 
 // result rates a. It is only a warning if some ports are open, which may be
-// intended, or if a policy for pods tests addresses, which the model does not know.
-func (a admission) result(testsAddresses bool) CheckResult {
+// intended, or if the denial is uncertain.
+func (a admission) result() CheckResult {
 	switch {
 	case len(a.closed) == 0:
 		return Passed
-	case testsAddresses || len(a.closed) < a.ports:
+	case a.isUncertain || len(a.closed) < a.ports:
 		return Warning
 	}
 	return Failed
 }
 
-// addressFieldPattern matches the fields of a policy's JSON that test an address.
-var addressFieldPattern = lazyregexp.New(`(?i)"(not)?(remote)?ipBlocks"|"(source|remote|destination)\.ip"`)
-
-// checkPodsAdmit checks the admission of each destination, given all policies.
-func (c *policyChecker) checkPodsAdmit(policies []kubeObject) {
-	testsAddresses := slices.ContainsFunc(policies, func(p kubeObject) bool {
-		return len(p.targetRefs()) == 0 && addressFieldPattern().Match(p.raw)
-	})
-	verb := "deny"
-	if testsAddresses {
-		verb = "may deny"
-	}
+// checkPodsAdmit checks the admission of each destination.
+func (c *policyChecker) checkPodsAdmit() {
 	for _, d := range c.destinations {
 		a, err := findAdmission(c.set, d)
 		if err != nil {
 			c.report.addNotChecked("policy", "whether the pods of "+d.String()+" admit the waypoint", err)
 		}
-		if result := a.result(testsAddresses); result != Passed {
+		verb := "deny"
+		if a.isUncertain {
+			verb = "may deny"
+		}
+		if result := a.result(); result != Passed {
 			c.report.addCheck("policy", result,
 				fmt.Sprintf("pods of %s %s the waypoint's connections for port %s", d, verb, strings.Join(a.closed, ", ")),
 				"Admit the principal "+a.identity+" in the policies that select these pods. "+findingid.EnrollmentCaution)
@@ -90,9 +104,6 @@ func (c *policyChecker) checkPodsAdmit(policies []kubeObject) {
 // judgeAdmission rates whether p makes pods deny the waypoint of one of their Services. e is
 // the enforcement of p in set.
 func judgeAdmission(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (istio.Pitfall, CheckResult) {
-	testsAddresses := slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
-		return len(manifest.TargetRefs(&p.Policy)) == 0 && addressFieldPattern().MatchString(encodeJSON(p.Spec))
-	})
 	isCause := func(rule authz.Source) bool {
 		isAllow := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_ALLOW
 		return (rule.IsZero() && isAllow) || (rule.Namespace == p.Namespace && rule.Name == p.Name)
@@ -103,7 +114,7 @@ func judgeAdmission(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (is
 	for _, d := range destinations {
 		a, _ := findAdmission(set, d) //nolint:errcheck // The result covers the ports before the error.
 		if worst != Failed && slices.ContainsFunc(a.causes, isCause) {
-			worst = a.result(testsAddresses)
+			worst = a.result()
 			ports := strings.Join(a.closed, ", ")
 			pitfall = istio.Pitfall{
 				ID:   findingid.WaypointDenied,

@@ -179,9 +179,10 @@ func isUnreachable(set *manifest.Set, d istio.Object) bool {
 	evaluator := proxypath.Evaluator{Manifests: set}
 	for _, port := range ports {
 		q := &query.Query{
-			IsTCPConnection: true,
-			Port:            port.Number,
-			ClientIdentity:  set.Principal(d.Namespace, anyClient),
+			IsTCPConnection:   true,
+			Port:              port.Number,
+			ClientIdentity:    set.Principal(d.Namespace, anyClient),
+			PrefersKnownPodIP: true,
 		}
 		results, err := evaluator.Evaluate(pathOptions(set, d, true), q)
 		if err != nil || !slices.ContainsFunc(slices.Concat(results.Results...), isDenialByZtunnel) {
