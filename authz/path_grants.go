@@ -14,12 +14,7 @@ import (
 // and have their slashes decoded. sent is the path as it was sent.
 func (t pathTest) spellsSeparators(sent, reading string) bool {
 	if t.pattern == nil {
-		text := pathnorm.Flatten(t.template.text)
-		if text == t.template.text {
-			return false
-		}
-		flat, err := ParseTemplate(text)
-		return err == nil && flat.Match(pathnorm.Flatten(reading))
+		return t.template.matchesFlattened(reading)
 	}
 	flat := *t.pattern
 	if flat.matchOp >= opRegex { // its syntax cannot be flattened
@@ -37,6 +32,25 @@ func (t pathTest) spellsSeparators(sent, reading string) bool {
 		flat.textToMatch += "?" + query
 	}
 	return flat.Match(pathnorm.Flatten(reading) + t.query)
+}
+
+// matchesFlattened is like [pathTest.spellsSeparators] for a template.
+func (t *Template) matchesFlattened(reading string) bool {
+	if text := pathnorm.Flatten(t.text); text != t.text {
+		flat, err := ParseTemplate(text)
+		if err != nil {
+			return false
+		}
+		t = &flat
+		reading = pathnorm.Flatten(reading)
+	}
+	// Istio defines {**} as zero or more segments, but it matches zero only between two
+	// slashes, which a reading has merged. RabbitMQ's /queues/%2F/orders is an example.
+	before, hasSuffix := strings.CutSuffix(reading, t.literalSuffix)
+	if hasSuffix && t.multiSegment && strings.HasPrefix(t.literalSuffix, "/") {
+		return t.Match(before + "/" + t.literalSuffix)
+	}
+	return t.Match(reading)
 }
 
 // namesSeparatorsOf reports whether a regular expression has a semicolon if path has

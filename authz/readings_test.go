@@ -102,7 +102,11 @@ func TestWildcardGrantsNothingThatBackendDiscards(t *testing.T) {
 				"/projects/%2F/issues /projects/.%2F/issues /projects/a;x%2Fb/issues",
 		},
 		{"/users/{*} /users/{*}/{*}", "/users/a%2Fb /users/a%2fb;x", "/users/a%2Fb%2Fc /users/;x /users/%2F"},
-		{"/a/{**}/z /b/{**}", "/a/b%2Fc/z /a/b;x/z /b/%2F /b/;x /b/c%2F;x", "/a/;/z"},
+		{
+			"/a/{**}/z /b/{**} /c/{*}/{**}/z",
+			"/a/b%2Fc/z /a/b;x/z /a/%2F/z /a/;/z /b/%2F /b/;x /b/c%2F;x /c/d/%2F/z",
+			"/a/..%2F/z /c/%2F/;/z",
+		},
 		{"*.css", "/theme;v=2/a.css /a%2Fb.css", "/admin;.css /admin;x=.css /admin;.css/users;.css /admin/;.css"},
 		{"/shop/* /cart*", "/shop/;jsessionid=1 /shop//a;b /shop/a%2F /cart;x /cart%2Fx /shop/.%2Fa", "/shop;x/a"},
 		{"/cart;* /a%2Fb /img/https://*", "/cart;a=1;b=2 /a%2Fb /img/https://a/b%2Fc;d", "/cart /a/b"},

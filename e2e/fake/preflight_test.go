@@ -32,6 +32,13 @@ var unpredictable = map[string]string{
 	"tls-sha1-certificate":     "a backend has an old certificate",
 	"tcp-server-first-denied":  "a backend sends first to a client that is denied",
 	"policy-sni greeter:443":   "a backend sends first on a TLS port",
+
+	"header-from-missing-claim":           "a token lacks a claim",
+	"lua-guard-error":                     "a script raises an error",
+	"one-segment-grant-and-escaped-slash": "a path has another reading",
+	"rewrite-splits-a-segment":            "a path has another reading",
+	"suffix-grant-needs-no-parameter":     "a path has another reading",
+	"suffix-in-path-parameter":            "a path has another reading",
 }
 
 // dumpOnly lists fixtures with unsupported filters or routes whose requests
