@@ -94,3 +94,31 @@ func TestPeerForEndpoint(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyKnownWorkloadsOutsideZtunnelAreGateways(t *testing.T) {
+	const identity = "spiffe://cluster.local/ns/ingress/sa/gateway"
+	addr := netip.MustParseAddr("10.0.0.1")
+	for _, c := range []struct {
+		name     string
+		workload wds.Workload
+		peer     netip.Addr
+		want     bool
+	}{
+		{"a gateway", wds.Workload{ServiceAccount: "gateway"}, addr, true},
+		{"a gateway that accepts HBONE", wds.Workload{ServiceAccount: "gateway", AcceptsHBONE: true, NativeTunnel: true}, addr, true},
+		{"a pod behind ztunnel", wds.Workload{ServiceAccount: "gateway", AcceptsHBONE: true}, addr, false},
+		{"a client behind another gateway's address", wds.Workload{ServiceAccount: "east-west"}, addr, false},
+		{"an unknown address", wds.Workload{ServiceAccount: "gateway"}, addr.Next(), false},
+	} {
+		w := c.workload
+		w.UID = "a"
+		w.TrustDomain = "cluster.local"
+		w.Namespace = "ingress"
+		w.Addresses = []netip.Addr{addr}
+		resolver := &peerResolver{workloadTable: wds.NewTable("")}
+		resolver.workloadTable.Update([]*wds.Workload{&w}, nil)
+		if got := resolver.isGateway(c.peer, identity); got != c.want {
+			t.Errorf("%s: isGateway() = %t, want %t", c.name, got, c.want)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -28,6 +29,9 @@ type recheckState struct {
 	chains     ChainResolver // nil if the request is never rechecked
 	sharedConn *filter.Conn  // the original of exchange.connCopy
 	snapshots  recheck.Snapshots
+	// route is the route on which the request is forwarded. A filter may still clear
+	// the exchange's own field while a push reads this one.
+	route *route.Route
 	// responseStarted is set just before the headers of a response with a body
 	// are sent to the client.
 	responseStarted atomic.Bool
@@ -136,7 +140,7 @@ func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 		DownstreamConn:        e.x.Conn,
 		Remote:                e.fwd.rec.DownstreamRemote,
 		DirectRemote:          e.fwd.rec.DownstreamDirectRemote,
-		Route:                 e.fwd.route,
+		Route:                 e.recheck.route,
 		ForwardedByNonGateway: e.x.ForwardedByNonGateway,
 		UntrustedClientAddr:   e.x.UntrustedClientAddr,
 		IgnorePathParameters:  e.x.IgnorePathParameters,
