@@ -67,7 +67,7 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 			unescaped = true
 		}
 	}
-	if o.Normalize && strings.Contains(path, ";") {
+	if o.Normalize && strings.Contains(path, ".;") {
 		if p := stripDotSegmentParameters(path); p != path {
 			path = p
 			changed = true
@@ -156,12 +156,15 @@ func mergeSlashes(path string) string {
 	if strings.Trim(path, "/") == "" {
 		return "//"
 	}
-	b := make([]byte, 0, len(path))
-	for i := 0; i < len(path); i++ {
-		if path[i] == '/' && len(b) > 0 && b[len(b)-1] == '/' {
-			continue
+	var b strings.Builder
+	b.Grow(len(path))
+	for {
+		before, after, found := strings.Cut(path, "//")
+		b.WriteString(before)
+		if !found {
+			return b.String()
 		}
-		b = append(b, path[i])
+		b.WriteByte('/')
+		path = strings.TrimLeft(after, "/")
 	}
-	return string(b)
 }

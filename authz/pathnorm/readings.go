@@ -228,20 +228,27 @@ func withSingleSlashes(path string) string {
 // resolveDots removes the dot segments of path as RFC 3986, section 5.2.4, does.
 func resolveDots(path string) string {
 	out := make([]byte, 0, len(path)+1)
-	endsWithDots := false
-	for segment := range strings.SplitSeq(path[1:], "/") {
-		endsWithDots = segment == "." || segment == ".."
+	for {
+		start := strings.Index(path, "/.")
+		if start < 0 {
+			return string(append(out, path...))
+		}
+		segment, _, hasMore := strings.Cut(path[start+1:], "/")
+		end := start + 1 + len(segment)
+		if segment != "." && segment != ".." {
+			out = append(out, path[:end]...)
+			path = path[end:]
+			continue
+		}
+		out = append(out, path[:start]...)
+		path = path[end:]
 		if segment == ".." {
 			out = out[:max(bytes.LastIndexByte(out, '/'), 0)]
-		} else if !endsWithDots {
+		}
+		if !hasMore {
 			out = append(out, '/')
-			out = append(out, segment...)
 		}
 	}
-	if endsWithDots {
-		out = append(out, '/')
-	}
-	return string(out)
 }
 
 // Comparable returns path with every escape but that of a slash decoded. It also
