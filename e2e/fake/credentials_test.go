@@ -87,16 +87,19 @@ func startAdminWithSecrets(t *testing.T, m *Mesh) string {
 // sendSecrets sends a request for url with a secret in each of its parts.
 func sendSecrets(t *testing.T, client *http.Client, url, extraQuery string) (status int) {
 	const jwt = "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJhIn0."
-	url += "/" + jwt + "SECRET-pathjwt;jsessionid=SECRET-session?page=2&code=SECRET-code&t=" + jwt + "SECRET-queryjwt" +
+	url += "/" + jwt + "SECRET-pathjwt;jsessionid=SECRET-session/f%3Faccess_token=SECRET-encodedquery%26sig%3DSECRET-encodedname" +
+		"?page=2&code=SECRET-code&t=" + jwt + "SECRET-queryjwt&rd=%2F%3Fnext%3D%252F%253Ftoken%253DSECRET-nestedtwice" +
 		"&next=%2F%3Fapi_key%3DSECRET-nested&k=SECRET-plainquery" + extraQuery
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader("SECRET-body"))
 	testutil.NoError(t, err)
 	r.Header = http.Header{
-		"Authorization":   {"Bearer " + jwt + "SECRET-bearer"},
-		"Cookie":          {"id=SECRET-cookie"},
-		"Referer":         {"https://example.com/?token=SECRET-referer"},
-		"User-Agent":      {"credentials-test"},
-		"X-Origin-Verify": {"SECRET-header"},
+		"Authorization":     {"Bearer " + jwt + "SECRET-bearer"},
+		"Cookie":            {"id=SECRET-cookie"},
+		"Referer":           {"https://example.com/?token=SECRET-referer"},
+		"User-Agent":        {"credentials-test"},
+		"X-Request-Id":      {"0123abcd-" + jwt + "SECRET-requestid"},
+		"X-Client-Trace-Id": {jwt + "SECRET-clienttraceid"},
+		"X-Origin-Verify":   {"SECRET-header"},
 	}
 	if strings.Contains(url, "/gateway/") {
 		r.Header.Set("X-Envoy-Original-Path", "/outside?access_token=SECRET-originalpath")
@@ -181,7 +184,7 @@ func TestNoOutputHasCredentials(t *testing.T) {
 		}
 		return err
 	})
-	if want := "/allowed/(redacted);jsessionid=(redacted)?page=2&code=(redacted)&"; !strings.Contains(accessLog, want) {
+	if want := "/allowed/(redacted);jsessionid=(redacted)/f%3Faccess_token=(redacted)?page=2&code=(redacted)&"; !strings.Contains(accessLog, want) {
 		t.Errorf("the access log lacks %s:\n%s", want, accessLog)
 	}
 	testutil.WaitFor(t, "the module's download to fail", func() bool { return strings.Contains(log.String(), "404") })

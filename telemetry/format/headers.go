@@ -61,6 +61,15 @@ func compileHeaderGetter(p formatToken, newGetter func(name string) stringGetter
 		return first, nil
 	}
 	second := newGetter(alt)
+	if name == "x-envoy-original-path" && alt == ":path" {
+		original := first
+		first = func(r *record) (string, bool) {
+			if r.IgnoresOriginalPath() {
+				return "", false
+			}
+			return original(r)
+		}
+	}
 	return func(r *record) (string, bool) {
 		if v, ok := first(r); ok {
 			return v, true

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 
@@ -17,6 +18,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callerlimit"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm"
 )
 
 // This file redacts the credentials that Envoy's protos do not mark as sensitive.
@@ -34,19 +37,19 @@ func redactUnmarked(m proto.Message) (changed bool) {
 		if redact.HoldsCredential(m.GetKey(), m.GetValue()+string(m.GetRawValue())) {
 			r.hideHeader(m)
 		}
-	// The headers for a collector or a provider are there to authenticate the
-	// proxy, whatever their names.
+	// The headers for a collector or a provider often authenticate the proxy,
+	// whatever their names.
 	case *corev3.HttpService:
 		for _, h := range m.GetRequestHeadersToAdd() {
-			r.hideHeader(h.GetHeader())
+			r.hideServiceHeader(h.GetHeader())
 		}
 	case *corev3.GrpcService:
 		for _, h := range m.GetInitialMetadata() {
-			r.hideHeader(h)
+			r.hideServiceHeader(h)
 		}
 	case *extauthzv3.AuthorizationRequest:
 		for _, h := range m.GetHeadersToAdd() {
-			r.hideHeader(h)
+			r.hideServiceHeader(h)
 		}
 	case *routev3.RouteMatch:
 		r.hideConditions(m)
@@ -69,17 +72,26 @@ func redactUnmarkedString(fd protoreflect.FieldDescriptor, value string) string 
 	case "access_token", "authorization_token", "google_refresh_token", "json_key":
 		return redactedText
 	case "uri", "collector_endpoint":
-		if public := redact.URL(value); public != value {
-			return public + "?" + redactedText
+		if redact.URLHoldsCredential(value) {
+			return redact.URL(value) + "?" + redactedText
 		}
 	case "path_prefix", "path_redirect", "prefix_rewrite", "substitution":
-		return strings.ReplaceAll(redact.MaskCredentials(value), redact.Placeholder, redactedText)
+		// HoldsCredential does not look inside a nested URL.
+		if redact.HoldsCredential("", value) || redact.URLHoldsCredential(value) || strings.Contains(value, "%") {
+			return strings.ReplaceAll(redact.MaskCredentials(value), redact.Placeholder, redactedText)
+		}
 	}
 	return value
 }
 
 // An unmarkedRedactor hides values in place.
 type unmarkedRedactor struct{ changed bool }
+
+func (r *unmarkedRedactor) hideServiceHeader(h *corev3.HeaderValue) {
+	if redact.MayHoldCredential(h.GetKey(), h.GetValue()+string(h.GetRawValue())) {
+		r.hideHeader(h)
+	}
+}
 
 func (r *unmarkedRedactor) hideHeader(h *corev3.HeaderValue) {
 	if h.GetValue() != "" {
@@ -100,24 +112,42 @@ func (r *unmarkedRedactor) hideConditions(m *routev3.RouteMatch) {
 		return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: redactedText}}
 	}
 	for _, h := range m.GetHeaders() {
-		switch h.GetHeaderMatchSpecifier().(type) {
-		case nil, *routev3.HeaderMatcher_PresentMatch:
-			continue
-		}
-		if redact.IsCredentialName(h.GetName()) {
+		if headerMatcherHoldsCredential(h) {
 			h.HeaderMatchSpecifier = &routev3.HeaderMatcher_StringMatch{StringMatch: hidden()}
 		}
 	}
 	for _, q := range m.GetQueryParameters() {
-		if q.GetStringMatch() != nil && redact.IsCredentialName(q.GetName()) {
+		if matcherHoldsCredential(q.GetName(), q.GetStringMatch()) {
 			q.QueryParameterMatchSpecifier = &routev3.QueryParameterMatcher_StringMatch{StringMatch: hidden()}
 		}
 	}
 	for _, c := range m.GetCookies() {
-		if redact.IsCredentialName(c.GetName()) {
+		if matcherHoldsCredential(c.GetName(), c.GetStringMatch()) {
 			c.StringMatch = hidden()
 		}
 	}
+}
+
+func headerMatcherHoldsCredential(h *routev3.HeaderMatcher) bool {
+	switch m := h.GetHeaderMatchSpecifier().(type) {
+	case nil, *routev3.HeaderMatcher_PresentMatch:
+		return false
+	case *routev3.HeaderMatcher_StringMatch:
+		return matcherHoldsCredential(h.GetName(), m.StringMatch)
+	}
+	return redact.IsCredentialName(h.GetName()) // a deprecated form, which only an EnvoyFilter can have
+}
+
+// matcherHoldsCredential reports whether m compares the named header, parameter or
+// cookie with a credential.
+func matcherHoldsCredential(name string, m *matcherv3.StringMatcher) bool {
+	if !redact.IsCredentialName(name) {
+		return false
+	}
+	if regex := m.GetSafeRegex(); regex != nil {
+		return redact.RegexHoldsCredential(name, regex.GetRegex())
+	}
+	return redact.HoldsCredential(name, cmp.Or(m.GetExact(), m.GetPrefix(), m.GetSuffix(), m.GetContains()))
 }
 
 // signingKeyPattern matches a symmetric or private key, in a JWKS or in PEM.
@@ -134,12 +164,13 @@ func (r *unmarkedRedactor) hideSigningKeys(keys *corev3.DataSource) {
 
 func (r *unmarkedRedactor) hidePluginSettings(m *wasmv3.PluginConfig) {
 	vm := m.GetVmConfig()
-	for _, settings := range []*anypb.Any{m.GetConfiguration(), vm.GetConfiguration()} {
-		if len(settings.GetValue()) > 0 {
-			_ = settings.MarshalFrom(wrapperspb.String(redactedText)) // valid UTF-8 always encodes
-			r.changed = true
-		}
+	shown := redactedText
+	var settings wrapperspb.StringValue
+	if name, _ := wasm.ExtensionName(m); name == callerlimit.Name && m.GetConfiguration().UnmarshalTo(&settings) == nil {
+		shown = callerlimit.RedactConfig(settings.GetValue())
 	}
+	r.replaceSettings(m.GetConfiguration(), shown)
+	r.replaceSettings(vm.GetConfiguration(), redactedText)
 	variables := vm.GetEnvironmentVariables().GetKeyValues()
 	for name := range variables {
 		isFromIstiod := name == "ISTIO_META_WASM_IMAGE_PULL_POLICY" || name == "ISTIO_META_WASM_PLUGIN_RESOURCE_VERSION"
@@ -147,6 +178,14 @@ func (r *unmarkedRedactor) hidePluginSettings(m *wasmv3.PluginConfig) {
 			variables[name] = redactedText
 			r.changed = true
 		}
+	}
+}
+
+// replaceSettings replaces a plugin's settings with text, if it has any.
+func (r *unmarkedRedactor) replaceSettings(settings *anypb.Any, text string) {
+	if len(settings.GetValue()) > 0 {
+		_ = settings.MarshalFrom(wrapperspb.String(text)) // valid UTF-8 always encodes
+		r.changed = true
 	}
 }
 
@@ -161,11 +200,25 @@ func (r *unmarkedRedactor) hideSetting(name string, value *structpb.Value) {
 		}
 	case *structpb.Value_StringValue:
 		isCredential = redact.HoldsCredential(name, kind.StringValue)
-	case *structpb.Value_NumberValue, *structpb.Value_StructValue:
+	case *structpb.Value_NumberValue:
 		isCredential = redact.IsCredentialSetting(name)
+	case *structpb.Value_StructValue:
+		isCredential = redact.IsCredentialSetting(name) && membersHoldCredential(name, kind.StructValue)
 	}
 	if isCredential {
 		value.Kind = &structpb.Value_StringValue{StringValue: redactedText}
 		r.changed = true
 	}
+}
+
+// membersHoldCredential reports whether an object with the name of a credential holds
+// one. In a JSON log format, its members only copy the request's values.
+func membersHoldCredential(name string, object *structpb.Struct) bool {
+	for _, member := range object.GetFields() {
+		text, isText := member.GetKind().(*structpb.Value_StringValue)
+		if !isText || redact.HoldsCredential(name, text.StringValue) {
+			return true
+		}
+	}
+	return false
 }

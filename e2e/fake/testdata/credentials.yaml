@@ -48,7 +48,7 @@ spec:
   action: DENY
   rules:
   - to: [{operation: {paths: ["/denied*"]}}]
-    when: [{key: "request.headers[x-origin-verify]", notValues: [SECRET-condition]}]
+    when: [{key: "request.headers[x-origin-verify]", notValues: [SECRET-condition]}, {key: "request.headers[x-request-id]", notValues: [a]}]
 ---
 apiVersion: networking.istio.io/v1
 kind: VirtualService
@@ -58,6 +58,10 @@ spec:
   http:
   - match: [{headers: {x-api-key: {exact: SECRET-routeheader}}, queryParams: {token: {exact: SECRET-routequery}}}]
     directResponse: {status: 200, body: {string: SECRET-directresponse}}
+  - match:
+    - headers: {cookie: {regex: "^(.*?;)?(session=SECRET-routecookie)(;.*)?$"}}
+    - queryParams: {tenant_key: {exact: SECRET-routekey}}
+    route: [{destination: {host: echo.default.svc.cluster.local}}]
   - match: [{uri: {prefix: /old}}]
     rewrite: {uri: /new}
     route: [{destination: {host: echo.default.svc.cluster.local}}]
@@ -65,7 +69,8 @@ spec:
     route: [{destination: {host: helper.default.svc.cluster.local, port: {number: 9001}}}]
   - headers:
       request:
-        set: {authorization: Bearer SECRET-setheader, x-api-key: "SECRET-percent%%3D", x-plain: SECRET-plainheader}
+        set: {authorization: Bearer SECRET-setheader, x-api-key: "SECRET-percent%%3D", x-plain: SECRET-plainheader,
+          x-token: "SECRET-format%REQ(:method)%"}
       response:
         add: {set-cookie: id=SECRET-setcookie}
     route: [{destination: {host: echo.default.svc.cluster.local}}]
@@ -87,6 +92,14 @@ spec:
   targetRefs: [{kind: Service, group: "", name: echo-v2}]
   url: oci://gowaypoint.invalid/tenant
   pluginConfig: {header: SECRET-gofilter}
+---
+apiVersion: extensions.istio.io/v1alpha1
+kind: WasmPlugin
+metadata: {name: limit}
+spec:
+  targetRefs: [{kind: Service, group: "", name: echo}]
+  url: oci://gowaypoint.invalid/ratelimit
+  pluginConfig: {limits: [{rate: 1000/s, when: [{key: "request.headers[x-internal]", notValues: [SECRET-limit]}]}]}
 ---
 apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter

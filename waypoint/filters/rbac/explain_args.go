@@ -212,7 +212,7 @@ func (r *readRecorder) headerArgs() (lines []query.Header) {
 			if size += len(name) + len(value); size > maxExplainValueBytes {
 				value = redact.Placeholder
 			}
-			lines = append(lines, query.Header{Name: name, Value: value})
+			lines = append(lines, query.Header{Name: name, Value: redact.MaskJWTs(value)})
 		}
 	}
 	return lines
