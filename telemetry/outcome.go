@@ -42,11 +42,6 @@ func (r *Record) OriginalPath() string {
 	return r.Path
 }
 
-// IgnoresOriginalPath reports whether a format that prefers x-envoy-original-path to
-// the path must print the path. A log shows what the policies have tested, whereas a
-// header for the application or a provider may repeat what a gateway claims.
-func (r *Record) IgnoresOriginalPath() bool { return r.IsFinal && r.OriginalPathFromClient }
-
 // TokenParams returns the names of the query parameters from which the request's
 // filters read a credential. The record's FilterState provides them.
 func (r *Record) TokenParams() []string {

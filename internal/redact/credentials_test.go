@@ -125,6 +125,7 @@ func TestHoldsCredential(t *testing.T) {
 		{"set-cookie", "id=hunter2", true},
 		{"message", "code=%RESPONSE_CODE% (took %DURATION%ms) token=%REQ(x-token)% sortKey=name", false},
 		{"message", "code=%RESPONSE_CODE% token=abc", true},
+		{"", `/data/region_key=eu?token=\1`, false},
 		{"message", `{"credentials": {"ann": "abc"}}`, true},
 	} {
 		if got := HoldsCredential(c.name, c.value); got != c.want {

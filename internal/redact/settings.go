@@ -116,7 +116,7 @@ func setsCredential(text string) bool {
 		if i+1 < len(matches) { // stopping at the next name keeps the cost linear
 			rest = text[match[1]:matches[i+1][0]]
 		}
-		value := strings.Trim(rest, " \t\r\n\\\"'&,;}")
+		value := strings.Trim(rest, " \t\r\n\\\"'&,;?}")
 		if strings.HasPrefix(value, copied) { // the text after a copied value is not a part of it
 			value = before(value, " \\\"'&,;]")
 		}

@@ -64,7 +64,7 @@ func compileHeaderGetter(p formatToken, newGetter func(name string) stringGetter
 	if name == "x-envoy-original-path" && alt == ":path" {
 		original := first
 		first = func(r *record) (string, bool) {
-			if r.IgnoresOriginalPath() {
+			if r.IgnoresOriginalPath {
 				return "", false
 			}
 			return original(r)

@@ -542,7 +542,7 @@ func compilePath(p formatToken, _ Options) (operator, error) {
 	}
 	return func(dst []byte, r *record) ([]byte, valueKind) {
 		v, ok := r.RequestHeader(name)
-		if alt != "" && (!ok || r.IgnoresOriginalPath()) {
+		if alt != "" && (!ok || r.IgnoresOriginalPath) {
 			v, ok = r.RequestHeader(alt)
 		}
 		if !ok {

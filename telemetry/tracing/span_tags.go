@@ -48,7 +48,7 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	ifSet("node_id", t.provider.opts.NodeID)
 	ifSet("zone", t.provider.opts.Zone)
 	ifSet("guid:x-request-id", r.RequestID)
-	add("http.url", t.urlTagValue(r))
+	add("http.url", t.urlTagValue(r, r.OriginalPath()))
 	add("http.method", r.Method)
 	add("downstream_cluster", dash(header(r.RequestHeaders, "x-envoy-downstream-service-cluster")))
 	add("user_agent", dash(header(r.RequestHeaders, "user-agent")))
@@ -151,10 +151,11 @@ func setTag(tags []spanTag, t spanTag) []spanTag {
 	return append(tags, t)
 }
 
-// urlTagValue returns the value of the http.url tag. It has the path before any
-// rewrite, truncated to max_path_tag_length.
-func (t *Tracer) urlTagValue(r *telemetry.Record) string {
-	path := cmp.Or(r.OriginalPath(), r.Path)
+// urlTagValue returns the value of the http.url tag. It uses originalPath, the
+// path before any rewrite, if that is not empty, and truncates the path to
+// max_path_tag_length.
+func (t *Tracer) urlTagValue(r *telemetry.Record, originalPath string) string {
+	path := cmp.Or(originalPath, r.Path)
 	if len(path) > t.maxPathTagLength {
 		path = path[:t.maxPathTagLength]
 	}
