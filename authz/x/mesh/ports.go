@@ -37,6 +37,12 @@ func PortProtocol(number uint16, name, appProtocol string) Protocol {
 	return Sniffed
 }
 
+// IsTLS reports whether a port's appProtocol or name, in declared, stands for TLS.
+func IsTLS(declared string) bool {
+	prefix, _, _ := strings.Cut(strings.ToLower(declared), "-")
+	return prefix == "tls" || prefix == "https" || prefix == "kubernetes.io/wss"
+}
+
 // neverSniffedPorts is Istio's list of well-known ports: SMTP, DNS, MySQL and MongoDB.
 var neverSniffedPorts = []uint16{25, 53, 3306, 27017}
 

@@ -198,5 +198,8 @@ func (r *Result) recordResponse(resp *http.Response, body string) {
 	default:
 		r.Outcome = OutcomeUnknown
 		r.Explanation = fmt.Sprintf("the response (status %d) shows neither decision", resp.StatusCode)
+		// A gRPC call gets no 429.
+		r.isRateLimited = resp.StatusCode == http.StatusTooManyRequests || body == "local_rate_limited" ||
+			resp.Header.Get("X-Envoy-Ratelimited") != ""
 	}
 }

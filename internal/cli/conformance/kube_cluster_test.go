@@ -91,35 +91,43 @@ esac`, objects, pods)
 	}
 }
 
-func TestCronJobsOfClusterDecideEnforcement(t *testing.T) {
+func TestIdleWorkloadsOfClusterDecideEnforcement(t *testing.T) {
 	const (
 		forbidden   = `echo 'Error from server (Forbidden): cannot list resource "cronjobs"' >&2; exit 1`
 		outsideMesh = `, "istio.io/dataplane-mode": "none"`
 	)
 	list := func(items ...string) string { return `echo '{"items": [` + strings.Join(items, ",") + `]}'` }
 	cronJob := func(app, labels string) string { return cronJobJSON(app, labels, `"futureField": true`) }
+	controller := func(apiVersion, kind, fields string) string {
+		return fmt.Sprintf(`{"apiVersion": %q, "kind": %q, "metadata": {"name": "report", "namespace": "shop"},
+			"spec": {%s "template": {"metadata": {"labels": {"app": "report"}}, "spec": {"futureField": true}}}}`, apiVersion, kind, fields)
+	}
 	onReport := rulePolicy("report", reportsPods+denyPort)
 	for name, test := range map[string]struct {
-		policy, cronJobs string
-		wantCode         int
-		want             string
+		resource, policy, listing string
+		wantCode                  int
+		want                      string
 	}{
-		"idle CronJob":             {onReport, list(cronJob("report", "")), 0, "enforced by ztunnel"},
-		"no CronJob":               {onReport, list(), 2, "matches no pods"},
-		"another CronJob":          {onReport, list(cronJob("backup", "")), 2, "matches no pods"},
-		"CronJob outside the mesh": {onReport, list(cronJob("report", outsideMesh)), 2, "outside the mesh"},
-		"no permission":            {onReport, forbidden, 2, "permission to list cronjobs.batch"},
-		"no need for permission":   {"", forbidden, 0, "Result: passed\n"},
+		"idle CronJob":               {"cronjobs", onReport, list(cronJob("report", "")), 0, "enforced by ztunnel"},
+		"no CronJob":                 {"cronjobs", onReport, list(), 2, "matches no pods"},
+		"another CronJob":            {"cronjobs", onReport, list(cronJob("backup", "")), 2, "matches no pods"},
+		"CronJob outside the mesh":   {"cronjobs", onReport, list(cronJob("report", outsideMesh)), 2, "outside the mesh"},
+		"no permission":              {"cronjobs", onReport, forbidden, 2, "permission to list cronjobs.batch"},
+		"no need for permission":     {"cronjobs", "", forbidden, 0, "Result: passed\n"},
+		"Deployment scaled to zero":  {"deployments", onReport, list(controller("apps/v1", "Deployment", `"replicas": 0,`)), 0, "enforced by ztunnel"},
+		"StatefulSet scaled to zero": {"statefulsets", onReport, list(controller("apps/v1", "StatefulSet", `"replicas": 0,`)), 0, "enforced by ztunnel"},
+		"DaemonSet without nodes":    {"daemonsets", onReport, list(controller("apps/v1", "DaemonSet", "")), 0, "enforced by ztunnel"},
+		"finished Job":               {"jobs", onReport, list(controller("batch/v1", "Job", "")), 0, "enforced by ztunnel"},
 		"CronJob with a Service's labels": {
-			onReport, list(cronJob("report", ""), cronJob("cart", outsideMesh)), 0, "enforced by ztunnel",
+			"cronjobs", onReport, list(cronJob("report", ""), cronJob("cart", outsideMesh)), 0, "enforced by ztunnel",
 		},
 	} {
 		objects := ruleMesh + rulePolicy("cart", onCart) + test.policy
 		script := fmt.Sprintf(`case "$*" in
 *authorizationpolicies*) echo '%s' ;;
-*cronjobs*) %s ;;
+*" %s."*) %s ;;
 *) echo '{"apiVersion": "v1", "kind": "List", "items": []}' ;;
-esac`, objects, test.cronJobs)
+esac`, objects, test.resource, test.listing)
 		c := KubeCluster{Kubectl: kubectltest.Script(t, script), istio: &installation.Istio{}}
 		set, _, unreadable, err := c.ReadPolicies(t.Context(), "shop")
 		testutil.NoError(t, err)

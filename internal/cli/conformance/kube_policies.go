@@ -71,8 +71,8 @@ func (c *KubeCluster) ReadPolicies(
 	if set, err = manifest.Read(sources, options); err != nil {
 		return nil, nil, unreadable, err
 	}
-	if cronJobs := r.readIdleCronJobs(ctx, set, own); cronJobs != nil {
-		options.Cluster = append(options.Cluster, cronJobs...)
+	if idle := r.readIdleWorkloads(ctx, set, own); idle != nil {
+		options.Cluster = append(options.Cluster, idle...)
 		if set, err = manifest.Read(sources, options); err != nil {
 			return nil, nil, unreadable, err
 		}
@@ -194,55 +194,6 @@ func (r *policyReader) readPods(ctx context.Context, namespace string) (all [][]
 		}
 		text, _ = json.Marshal(fields) // decoded JSON always encodes
 		all = append(all, text)
-	}
-	return all
-}
-
-const cronJobResource = "cronjobs.batch"
-
-type cronJob struct {
-	Metadata object
-	Spec     struct {
-		JobTemplate struct{ Spec jobSpec }
-	}
-}
-
-type jobSpec struct {
-	Template struct {
-		Metadata struct {
-			Labels      map[string]string `json:"labels,omitempty"`
-			Annotations map[string]string `json:"annotations,omitempty"`
-		} `json:"metadata"`
-		Spec object `json:"spec"`
-	} `json:"template"`
-}
-
-// readIdleCronJobs returns a Job for each CronJob of namespace whose pod template is
-// selected by a policy that selects no pod in set. The pods of other CronJobs count
-// only while they exist.
-func (r *policyReader) readIdleCronJobs(ctx context.Context, set *manifest.Set, namespace string) (all [][]byte) {
-	var selectors []map[string]string
-	for _, p := range policiesOf(set) {
-		selector := p.Spec.GetSelector().GetMatchLabels()
-		selectsPods := p.Namespace == namespace && len(manifest.TargetRefs(&p.Policy)) == 0
-		if selectsPods && len(set.WorkloadsWithLabels(namespace, selector)) == 0 {
-			selectors = append(selectors, selector)
-		}
-	}
-	if selectors == nil {
-		return nil
-	}
-	var list struct{ Items []cronJob }
-	r.unreadable.CronJobs = r.Kubectl.Get(ctx, &list, cronJobResource, "-n", namespace)
-	for _, c := range list.Items {
-		template := c.Spec.JobTemplate.Spec.Template
-		isSelected := func(selector map[string]string) bool { return mesh.Selects(selector, template.Metadata.Labels) }
-		if slices.ContainsFunc(selectors, isSelected) {
-			// In a live Job, unlike a CronJob, package manifest accepts unknown fields.
-			job := object{"apiVersion": "batch/v1", "kind": "Job", "metadata": c.Metadata, "spec": c.Spec.JobTemplate.Spec}
-			text, _ := json.Marshal(job) // decoded JSON always encodes
-			all = append(all, text)
-		}
 	}
 	return all
 }

@@ -70,6 +70,26 @@ func (p *TestRequestPlan) addMissingFeatures(services []string) {
 	}
 }
 
+// needsNewerIstio reports whether the mesh's Istio release has no case of the
+// matrix's feature, so that no waypoint could show it.
+func (p *TestRequestPlan) needsNewerIstio(feature string) bool {
+	if p.matrix == nil {
+		return false
+	}
+	hasCases := false
+	for i := range p.matrix.cases {
+		c := &p.matrix.cases[i]
+		if c.Feature != feature {
+			continue
+		}
+		if !predates(p.version, c.Since) && !predates(p.version, c.FixedIn) {
+			return false
+		}
+		hasCases = true
+	}
+	return hasCases
+}
+
 // addMatrixService adds the stored requests of c.
 func (p *TestRequestPlan) addMatrixService(rp *serviceRequestPlanner, target *manifest.Target, c *matrixCase) error {
 	switch {

@@ -200,7 +200,7 @@ func TestPolicyStatus(t *testing.T) {
 		{name: "waypoint not in the input", objects: web("shared, istio.io/use-waypoint-namespace: infra") + onWeb, want: PolicyNotChecked, text: "infra/shared"},
 		{name: "HTTP rule at ztunnel", objects: p(cartsPods + denyPut), want: PolicyNotEnforced, text: "ztunnel cannot inspect HTTP"},
 		{name: "selector without pods", objects: p(reportsPods+denyPort) + cartPod, want: PolicyNotEnforced, text: "matches no pods"},
-		{name: "workload that is scaled to zero", objects: p(reportsPods+denyPort) + cartPod, want: PolicyNotEnforced, text: "use --for"},
+		{name: "workload that is not in the input", objects: p(reportsPods+denyPort) + cartPod, want: PolicyNotEnforced, text: "use --for"},
 		{name: "CronJob between its runs", objects: p(reportsPods+denyPort) + cartPod + "---\n" + cronJobJSON("report", "", ""), want: PolicyElsewhere},
 		{
 			name: "selector for the waypoint's pods", want: PolicyNotEnforced,

@@ -109,7 +109,7 @@ func TestVerdict(t *testing.T) {
 		"nothing":         {RulesNotChecked, nil, "incomplete; neither", RulesNotChecked, 2, 2, 2},
 		"one unknown":     {RulesProved, []Result{allowed, unknown}, "partial; not everything", RulesNotChecked, 0, 2, 1},
 		"all unknown":     {RulesProved, []Result{unknown}, "incomplete", RulesNotChecked, 2, 2, 1},
-		"only redirects":  {RulesProved, []Result{redirected}, "partial; not everything", RulesNotChecked, 0, 2, 1},
+		"only redirects":  {RulesProved, []Result{redirected}, "passed\n", RulesNotChecked, 0, 0, 0},
 		"no response":     {RulesProved, []Result{allowed, failed}, "incomplete", RulesNotChecked, 2, 2, 0},
 		"wrong rules":     {RulesDiffer, []Result{allowed, denied}, "failed", exercised, 1, 1, 0},
 		"wrong decisions": {RulesProved, []Result{allowed, wrong, failed}, "failed", RulesDiffer, 1, 1, 0},

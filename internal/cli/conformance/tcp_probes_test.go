@@ -25,6 +25,10 @@ func serveTCPAsTold(w http.ResponseWriter, connect *http.Request) {
 		if n, _ := connect.Body.Read(make([]byte, 1)); n > 0 {
 			panic(http.ErrAbortHandler)
 		}
+	case "reset-after-inspection":
+		if _, err := io.ReadFull(connect.Body, make([]byte, tlsRecordHeaderBytes)); err == nil {
+			panic(http.ErrAbortHandler)
+		}
 	case "open":
 		_, _ = io.Copy(io.Discard, connect.Body)
 	case "close":
@@ -36,11 +40,12 @@ func TestResetIsDenialOnlyWithEndpoints(t *testing.T) {
 	t.Parallel()
 	const allow, deny = true, false
 	tests := []struct {
-		port     uint16
-		behavior string
-		expected bool
-		feature  string
-		want     Outcome
+		port                   uint16
+		behavior               string
+		expected               bool
+		feature                string
+		isInspected, lacksPods bool
+		want                   Outcome
 	}{
 		{port: 1, behavior: "reset", expected: deny, want: OutcomeUnknown},
 		{port: 1, behavior: "reset", expected: allow, want: OutcomeUnknown},
@@ -57,6 +62,12 @@ func TestResetIsDenialOnlyWithEndpoints(t *testing.T) {
 		{port: 5, behavior: "reset", expected: deny, feature: "TCP", want: OutcomeAsExpected},
 		{port: 6, behavior: "open", expected: allow, feature: "TCP", want: OutcomeAsExpected},
 		{port: 7, behavior: "close", expected: allow, want: OutcomeAsExpected},
+		// On a TLS port, Envoy waits for data whether or not there is an endpoint.
+		{port: 8, behavior: "reset-after-inspection", isInspected: true, expected: deny, want: OutcomeAsExpected},
+		{port: 8, behavior: "reset-after-inspection", isInspected: true, expected: allow, want: OutcomeUnknown},
+		{port: 9, behavior: "reset-after-inspection", isInspected: true, expected: allow, want: OutcomeMismatch},
+		{port: 9, behavior: "open", isInspected: true, expected: allow, want: OutcomeAsExpected},
+		{port: 10, behavior: "no-tunnel", lacksPods: true, expected: deny, want: OutcomeUnknown},
 	}
 	plan := &TestRequestPlan{}
 	for _, test := range tests {
@@ -65,6 +76,8 @@ func TestResetIsDenialOnlyWithEndpoints(t *testing.T) {
 		r.Query.IsTCPConnection = true
 		r.ExpectAllowed = test.expected
 		r.Feature = test.feature
+		r.isInspected = test.isInspected
+		r.lacksPods = test.lacksPods
 		plan.Requests = append(plan.Requests, r)
 	}
 	results, err := Run(t.Context(), plan, clientOf(t, http.HandlerFunc(serveTCPAsTold)), 1e6)

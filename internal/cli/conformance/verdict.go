@@ -50,6 +50,7 @@ func NewReport(f Findings) *Report {
 	if f.SendErr != nil {
 		r.SendError = f.SendErr.Error()
 	}
+	explainUnknownDecisions(r.Results, r.Rules)
 	r.Coverage = append([]*Row{}, r.rows()...)
 	r.Verdict = r.verdict(f.SendsRequests)
 	return r
@@ -107,16 +108,14 @@ func (r *Report) hasMeaningfulProof() bool {
 }
 
 func (r *Report) hasConfirmedDenial() bool {
-	return slices.ContainsFunc(r.Results, func(q Result) bool {
-		return q.Outcome == OutcomeAsExpected && !q.ExpectAllowed
-	})
+	return slices.ContainsFunc(r.Results, func(q Result) bool { return q.isConfirmedDenial() })
 }
 
 // hasGaps reports whether a port, a policy, a request, a rule or a feature was not
 // checked.
 func (r *Report) hasGaps() bool {
 	lacksProof := r.countPorts(RulesNotChecked) > 0 || r.countPolicies(PolicyNotChecked) > 0
-	lacksResponse := Count(r.Results, OutcomeAsExpected) < len(r.Results)
+	lacksResponse := slices.ContainsFunc(r.Results, func(q Result) bool { return !q.isSatisfactory() })
 	return lacksProof || lacksResponse || slices.ContainsFunc(r.Coverage, r.isUnchecked)
 }
 
@@ -127,7 +126,7 @@ func (r *Report) isUnchecked(row *Row) bool {
 	case row.differs():
 		return false
 	case isFeature && r.ranMatrix(): // it tests the proxy, so a proof is not enough
-		return row.Traffic != exercised
+		return row.Traffic != exercised && row.Traffic != unavailable
 	}
 	return !row.isVerified()
 }
