@@ -1,7 +1,6 @@
 package redact
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 
@@ -9,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
-// This file recognizes credentials, for outputs that keep all other values:
-// access logs, spans and descriptions of the configuration.
+// This file recognizes the credentials in a request, for outputs that keep all other
+// values: access logs, spans and metric labels.
 
 // IsCredentialName reports whether a parameter, header or setting with this name
 // usually holds a credential.
@@ -55,11 +54,29 @@ func lastWordIndex(name string) int {
 	return 0
 }
 
+var (
+	// ambiguousNamePattern matches the names of credentials that also name ordinary
+	// values, unless they match keyOfClientPattern or secretWordPattern.
+	ambiguousNamePattern = lazyregexp.New(`(?i)\w\w[-_.]?key$|^code$|cookie|session[-_.][a-z]{3}`)
+	keyOfClientPattern   = lazyregexp.New(`(?i:api|access|app|auth|admin|client|crypt|hmac|licen[cs]e|master|private|` +
+		`shared|sign|subscription|session.?key)|_HEADER`)
+)
+
+// isAmbiguousName reports whether a name that [IsCredentialName] accepts often holds an
+// ordinary value instead, as region_key does. The value or its place must then decide.
+func isAmbiguousName(name string) bool {
+	return ambiguousNamePattern().MatchString(name) &&
+		!keyOfClientPattern().MatchString(name) && !secretWordPattern().MatchString(name)
+}
+
 // MaskCredentials returns a path or URL with a [Placeholder] for each JWT, and for
 // the value of each parameter that is named like a credential or is in tokenParams.
-// It does not allocate if there is none and the parameters are in plain lowercase.
+// It keeps a path segment such as region_key=eu, because policies test it, and no
+// placeholder in the path hides a separator; see [ReplaceText].
+//
+// It does not allocate if there is no credential and the parameters are in plain lowercase.
 func MaskCredentials(target string, tokenParams ...string) string {
-	return maskJWTs(maskParameters(target, tokenParams, true))
+	return MaskJWTs(maskEncodedQuery(maskParameters(target, tokenParams, true), tokenParams))
 }
 
 // maskParameters masks the values of the parameters that hold credentials. If
@@ -70,40 +87,124 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 	copied := 0
 	queryStart := strings.IndexByte(target, '?')
 	for at := 0; ; {
-		name, rest, found := strings.Cut(target[at:], "=")
+		text, rest, found := strings.Cut(target[at:], "=")
 		if !found {
 			break
 		}
-		at += len(name) + len("=")
-		name = pathnorm.Decode(lastName(name))
-		terminators := "&"
-		if queryStart < 0 || at <= queryStart {
+		at += len(text) + len("=")
+		isInPath := queryStart < 0 || at <= queryStart
+		terminators, terminatorsOrName := "&", "&="
+		if isInPath {
 			terminators = "&/;?"
+			terminatorsOrName = "&/;?="
 		}
-		// Decoding may have revealed the separators of a nested URL.
-		isCredential := IsCredentialName(lastName(name)) || slices.Contains(tokenParams, name)
+		isCredential := endsWithCredentialName(text, isInPath, tokenParams)
 		if !isCredential && decodeValues {
 			// Stopping at the next "=" keeps the cost linear.
-			decoded := pathnorm.Decode(before(rest, "&="))
-			hasUserInfo := strings.Contains(decoded, "@") && userInfoPattern().MatchString(decoded)
-			hasJSONMember := strings.Contains(decoded, `":`) && namesCredential(decoded)
-			isCredential = hasUserInfo || hasJSONMember || maskParameters(decoded, tokenParams, false) != decoded
+			isCredential = nestsCredential(before(rest, terminatorsOrName), tokenParams)
 		}
 		if !isCredential {
 			continue
 		}
-		if value := before(rest, terminators); value != "" {
-			masked.WriteString(target[copied:at])
-			masked.WriteString(Placeholder)
-			at += len(value)
-			copied = at
+		value := before(rest, terminators)
+		if value == "" {
+			continue
 		}
+		masked.WriteString(target[copied:at])
+		if isInPath {
+			masked.WriteString(ReplaceText(value, Placeholder))
+		} else {
+			masked.WriteString(Placeholder)
+		}
+		at += len(value)
+		copied = at
 	}
 	return masked.String() + target[copied:]
 }
 
-// lastName returns the name of the parameter with which a part of a URL ends.
-func lastName(s string) string { return s[strings.LastIndexAny(s, "/?&;#")+1:] }
+// endsWithCredentialName reports whether text, the part of a URL before an equals sign,
+// ends with the name of a credential.
+func endsWithCredentialName(text string, isInPath bool, tokenParams []string) bool {
+	const separators = "/?&;#"
+	// Decoding may reveal the separators of a nested URL.
+	text = pathnorm.Decode(text[max(strings.LastIndexAny(text, separators), 0):])
+	separator := strings.LastIndexAny(text, separators)
+	name := text[separator+1:]
+	isInSegment := isInPath && separator >= 0 && text[separator] == '/'
+	isNextKeyOfSegment := isInPath && separator < 0 && strings.Contains(name, ",")
+	if !isInSegment && !isNextKeyOfSegment {
+		return IsCredentialName(name) || slices.Contains(tokenParams, name)
+	}
+	name = name[strings.LastIndexAny(name, "(,")+1:] // as in Orders(OrderKey=7,Line=1)
+	return IsCredentialName(name) && !isAmbiguousName(name) && !strings.EqualFold(name, "key")
+}
+
+// maxDecodings limits the cost of a value that is encoded again and again. Each redirect
+// inside a redirect adds one encoding.
+const maxDecodings = 6
+
+// nestsCredential reports whether value is a URL or a JSON object with a credential, at
+// any depth of encoding.
+func nestsCredential(value string, tokenParams []string) bool {
+	for decodings := 0; ; decodings++ {
+		decoded := pathnorm.Decode(value)
+		if decoded == value {
+			break
+		}
+		if decodings == maxDecodings {
+			return true
+		}
+		value = decoded
+	}
+	hasUserInfo := strings.Contains(value, "@") && userInfoPattern().MatchString(value)
+	hasJSONMember := strings.Contains(value, `":`) && namesCredential(value)
+	return hasUserInfo || hasJSONMember || maskParameters(value, tokenParams, false) != value
+}
+
+// maskEncodedQuery masks the end of target's path if that is an encoded query with a
+// credential, as in /a%3Ftoken%3Dx.
+func maskEncodedQuery(target string, tokenParams []string) string {
+	if !strings.Contains(target, "%") {
+		return target
+	}
+	path := before(target, "?")
+	start, end := encodedQueryMark(path)
+	if start < 0 || !nestsCredential(path[start:], tokenParams) {
+		return target
+	}
+	return path[:end] + ReplaceText(path[end:], Placeholder) + target[len(path):]
+}
+
+// separatorPattern matches what some backend takes for the end of a path's segment,
+// even if it is encoded; see [pathnorm.Readings].
+var separatorPattern = lazyregexp.New(`[/;\\]|%(?:25)?(?i:2f|3b|5c|3f|23)`)
+
+// HasSeparator reports whether a backend may split part, a part of a path.
+func HasSeparator(part string) bool {
+	return strings.ContainsAny(part, `/;\%`) && separatorPattern().MatchString(part)
+}
+
+// ReplaceText returns part, a part of a path, with replacement for each text between its
+// separators. Dot segments stay. A backend finds the same segments in the result, so the
+// policy tools can still tell which rules may match it.
+func ReplaceText(part, replacement string) string {
+	var b strings.Builder
+	writeText := func(text string) {
+		if decoded := pathnorm.Decode(text); decoded == "" || decoded == "." || decoded == ".." {
+			b.WriteString(text)
+		} else {
+			b.WriteString(replacement)
+		}
+	}
+	at := 0
+	for _, separator := range separatorPattern().FindAllStringIndex(part, -1) {
+		writeText(part[at:separator[0]])
+		b.WriteString(part[separator[0]:separator[1]])
+		at = separator[1]
+	}
+	writeText(part[at:])
+	return b.String()
+}
 
 // before returns the part of s before the first of the given bytes, or all of s.
 func before(s, terminators string) string {
@@ -113,63 +214,26 @@ func before(s, terminators string) string {
 	return s
 }
 
-// jwtPrefix starts every JWT. It is the base64 encoding of `{"` and a letter.
-const jwtPrefix = "eyJ"
+// JWTPrefix starts every JWT. It is the base64 encoding of `{"` and a letter.
+const JWTPrefix = "eyJ"
 
 // jwtPattern requires a JWT's dots, because a page cursor is often JSON in base64.
-var jwtPattern = lazyregexp.New(jwtPrefix + `[\w-]{8,}(?:=|%3[Dd])*(?:(?:\.|%2[Ee])[\w-]*(?:=|%3[Dd])*){2,}`)
+var jwtPattern = lazyregexp.New(JWTPrefix + `[\w-]{8,}(?:=|%3[Dd])*(?:(?:\.|%2[Ee])[\w-]*(?:=|%3[Dd])*){2,}`)
 
-func maskJWTs(text string) string {
-	if !strings.Contains(text, jwtPrefix) {
+// MaskJWTs returns text with a [Placeholder] for each JWT. Use it for a value that is
+// otherwise kept, such as a request ID.
+func MaskJWTs(text string) string {
+	if !strings.Contains(text, JWTPrefix) {
 		return text
 	}
 	return jwtPattern().ReplaceAllLiteralString(text, Placeholder)
 }
 
-var (
-	userInfoPattern = lazyregexp.New(`://[^/?#"]*@`)
-	queryPattern    = lazyregexp.New(`\?(?:[^"\\]|\\.)*`)
-	// passwordPattern matches USER:PASSWORD@HOST, but not IMAGE:TAG@sha256:DIGEST.
-	passwordPattern = lazyregexp.New(`:[^\s@]+@(?:[^s]|s[^h]|sh[^a]|sha[^25])`)
-	schemePattern   = lazyregexp.New(`(?i)^(?:basic|bearer) \S+$`)
-	// namePattern matches the names in JSON, YAML and lists of NAME=VALUE.
-	namePattern = lazyregexp.New(`([\w.-]+)(?:\\?["']\s*:|:\s|=)`)
-	// operatorPattern matches a format string that only copies a request's value.
-	operatorPattern = lazyregexp.New(`^(?:\w+ )?%[A-Z_]+(?:\([^)]*\))?(?::\d+)?%$`)
-)
-
-// URL removes the user information and the query from a URL, or from the quoted
-// URLs in a message. Both often hold credentials.
-func URL(text string) string {
-	return queryPattern().ReplaceAllString(userInfoPattern().ReplaceAllString(text, "://"), "")
-}
-
-// HoldsCredential reports whether the value of a setting or of a configured header
-// is or contains a credential, judging by the name and by the value's form.
-func HoldsCredential(name, value string) bool {
-	if value == "" || value == "true" || value == "false" || operatorPattern().MatchString(value) {
-		return false
-	}
-	if IsCredentialSetting(name) || maskJWTs(value) != value {
-		return true
-	}
-	for _, pattern := range [...]func() *regexp.Regexp{userInfoPattern, passwordPattern, schemePattern} {
-		if pattern().MatchString(value) {
-			return true
-		}
-	}
-	return namesCredential(value)
-}
+var userInfoPattern = lazyregexp.New(`://[^/?#"]*@`)
 
 // namesCredential reports whether text, such as a JSON object, sets a credential by name.
 func namesCredential(text string) bool {
 	return slices.ContainsFunc(namePattern().FindAllStringSubmatch(text, -1), func(match []string) bool {
 		return IsCredentialSetting(match[1])
 	})
-}
-
-// IsCredentialSetting is like [IsCredentialName], but also accepts the environment
-// variables that hold headers, such as XDS_HEADER_NAME and OTEL_EXPORTER_OTLP_HEADERS.
-func IsCredentialSetting(name string) bool {
-	return IsCredentialName(name) || strings.Contains(name, "_HEADER")
 }

@@ -46,12 +46,16 @@ func (m *Message) String() string { return strings.ReplaceAll(m.text, removed, P
 // RemoveHeader removes the words of a header's value, unless the header is
 // harmless. name must be in lowercase.
 func (m *Message) RemoveHeader(name, value string) {
-	if IsHarmlessHeader(name) {
+	if IsHarmlessHeader(name) && MaskJWTs(value) == value {
 		return
 	}
 	switch name {
 	case ":path", "x-envoy-original-path":
 		path, query, _ := strings.Cut(value, "?")
+		if start, end := encodedQueryMark(path); start >= 0 {
+			m.removeWords(path[end:])
+			m.removePairs(pathnorm.Decode(path[end:]), "&")
+		}
 		for segment := range strings.SplitSeq(path, "/") {
 			if i := parametersIndex(segment); i >= 0 {
 				m.removePairs(segment[i:], ";")

@@ -5,13 +5,18 @@
 // credentials that this package can recognize.
 package redact
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+)
 
 // Placeholder stands for a value that was removed.
 const Placeholder = "(redacted)"
 
 // IsHarmlessHeader reports whether the named header is exempt from the rule,
-// because its value never grants access.
+// because its value never grants access. A client may still put a JWT there, so
+// pass the value through [MaskJWTs].
 func IsHarmlessHeader(name string) bool {
 	switch strings.ToLower(name) {
 	case ":method", ":scheme", ":authority", "host", "x-forwarded-proto", "x-request-id",
@@ -27,10 +32,11 @@ func Host(authority string) string {
 }
 
 // Path returns path without its query and fragment, and without the parameters
-// of its segments, such as ";jsessionid=1". It leaves a [Placeholder] for a JWT.
+// of its segments, such as ";jsessionid=1". It leaves a [Placeholder] for a
+// credential in a segment, such as a JWT.
 func Path(path string) string {
-	if i := strings.IndexAny(path, "?#"); i >= 0 {
-		path = path[:i]
+	if start, _ := queryMark(path); start >= 0 {
+		path = path[:start]
 	}
 	return replaceParameters(path, "")
 }
@@ -38,8 +44,8 @@ func Path(path string) string {
 // MaskPath is like [Path], but leaves a [Placeholder] for each part that it
 // removes. Use it where that part may be the reason for a mismatch.
 func MaskPath(path string) string {
-	if i := strings.IndexAny(path, "?#"); i >= 0 {
-		return replaceParameters(path[:i], ";"+Placeholder) + path[i:i+1] + Placeholder
+	if start, end := queryMark(path); start >= 0 {
+		return replaceParameters(path[:start], ";"+Placeholder) + path[start:end] + Placeholder
 	}
 	return replaceParameters(path, ";"+Placeholder)
 }
@@ -53,10 +59,37 @@ func MaskPathRegex(expr string) string {
 	return replaceParameters(expr, ";"+Placeholder)
 }
 
+// queryMark returns the position of the "?" or "#" that ends path, which may be encoded.
+// Both results are -1 if there is none.
+func queryMark(path string) (start, end int) {
+	if start, end = encodedQueryMark(before(path, "?#")); start >= 0 {
+		return start, end
+	}
+	if start = strings.IndexAny(path, "?#"); start >= 0 {
+		return start, start + 1
+	}
+	return -1, -1
+}
+
+// encodedQueryPattern needs an equals sign, because a name such as What%3F has no query.
+var encodedQueryPattern = lazyregexp.New(`(?i)(%(?:25)*(?:3f|23)).*?(?:=|%(?:25)*3d)`)
+
+// encodedQueryMark is like queryMark, but finds only an encoded mark. Clients that encode
+// a whole URL as a path send it.
+func encodedQueryMark(path string) (start, end int) {
+	if !strings.Contains(path, "%3") && !strings.Contains(path, "%23") && !strings.Contains(path, "%25") {
+		return -1, -1
+	}
+	match := encodedQueryPattern().FindStringSubmatchIndex(path)
+	if match == nil {
+		return -1, -1
+	}
+	return match[2], match[3]
+}
+
 func replaceParameters(path, replacement string) string {
-	path = maskJWTs(path)
 	if parametersIndex(path) < 0 {
-		return path
+		return MaskCredentials(path)
 	}
 	segments := strings.Split(path, "/")
 	for i, s := range segments {
@@ -64,7 +97,7 @@ func replaceParameters(path, replacement string) string {
 			segments[i] = s[:start] + replacement
 		}
 	}
-	return strings.Join(segments, "/")
+	return MaskCredentials(strings.Join(segments, "/"))
 }
 
 // parametersIndex returns the index of the first semicolon in s, or -1. Clients

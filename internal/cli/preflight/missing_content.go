@@ -42,10 +42,6 @@ func fillInMissing(raw []byte) ([]byte, error) {
 		if users, ok := o["users"].(object); ok && isRedacted(users) && users["filename"] == nil {
 			o["users"] = object{"inline_string": "user:{SHA}AAAAAAAAAAAAAAAAAAAAAAAAAAA="}
 		}
-		// A Go filter rejects the placeholder for its settings, but a module is not run.
-		if vm, ok := o["vm_config"].(object); ok && isRedacted(o["configuration"]) {
-			vm["code"] = object{"local": object{"inline_string": "module"}}
-		}
 		if isRedacted(o["local_jwks"]) {
 			o["local_jwks"] = object{"inline_string": `{"keys": [{"kty": "oct", "k": "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}]}`}
 		}

@@ -1,0 +1,203 @@
+package traffic
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/internal/redact"
+)
+
+// The path of a requestKey can have a wildcard in a part of a segment, as in
+// /cart;jsessionid={*} or /projects/{*}%2F{*}, which a policy cannot. This file finds
+// the rule for such a path, and asks the evaluator whether gowaypoint would admit it.
+
+// wildcardMasked replaces the parts of path that the log has masked with wildcards.
+func wildcardMasked(path string) string {
+	// A token is no reason to allow every top-level path.
+	if strings.HasPrefix(path, "/"+redact.Placeholder) && isSingleSegment(strings.Split(path, "/")) {
+		path = "/" + redact.JWTPrefix + path[len("/"):]
+	}
+	return strings.ReplaceAll(path, redact.Placeholder, segmentWildcard)
+}
+
+// wildcardFor returns the wildcard that replaces segment. It keeps the segment's
+// separators, so that one odd request widens no rule for the ordinary ones.
+func wildcardFor(segment string) string {
+	if !redact.HasSeparator(segment) {
+		return segmentWildcard
+	}
+	return redact.ReplaceText(segment, segmentWildcard)
+}
+
+// policyPath returns the narrowest value of a rule's paths that matches path as it was sent.
+func policyPath(path string) string {
+	literal, _, hasWildcard := strings.Cut(path, segmentWildcard)
+	if !hasWildcard {
+		return path
+	}
+	// Unlike a template, a prefix can name the start of the last segment.
+	isInLastSegment := !strings.Contains(strings.TrimSuffix(path[len(literal):], "/"), "/")
+	if isInLastSegment && !strings.HasSuffix(literal, "/") {
+		return literal + "*"
+	}
+	segments := strings.Split(path, "/")
+	for i, s := range segments {
+		if strings.Contains(s, segmentWildcard) {
+			segments[i] = segmentWildcard
+		}
+	}
+	return strings.Join(segments, "/")
+}
+
+// rulePaths returns the paths that a rule needs to allow path, starting with its
+// policyPath. It returns nil if no rule should allow it.
+func (pg *PolicyGenerator) rulePaths(path string) []string {
+	if paths, ok := pg.ambiguousPaths[path]; ok {
+		return paths
+	}
+	readings, ok := pathnorm.Readings(path)
+	if ok && len(readings) == 0 {
+		return []string{policyPath(path)}
+	}
+	paths := pathsForReadings(path, readings)
+	if pg.ambiguousPaths == nil {
+		pg.ambiguousPaths = map[string][]string{}
+	}
+	if len(pg.ambiguousPaths) < maxRequestKeys {
+		pg.ambiguousPaths[path] = paths
+	}
+	return paths
+}
+
+// pathsForReadings is like rulePaths for a path that a backend may read in other ways.
+func pathsForReadings(path string, readings []pathnorm.Reading) []string {
+	admit := func(paths []string) bool {
+		chain, err := compileOperations([]PolicyRuleOperation{{Paths: paths}})
+		return err == nil && admitsRequest(chain, "GET", path)
+	}
+	paths := []string{policyPath(path)}
+	if admit(paths) {
+		return paths
+	}
+	for _, r := range readings {
+		// The path that a hidden ".." leads to is what an attacker wants.
+		if !r.Climbs {
+			paths = appendOnce(paths, policyPath(r.Path))
+		}
+	}
+	if !admit(paths) {
+		return nil
+	}
+	for i := len(paths) - 1; i > 0; i-- {
+		if fewer := slices.Delete(slices.Clone(paths), i, i+1); admit(fewer) {
+			paths = fewer
+		}
+	}
+	return paths
+}
+
+// withRulePaths returns counts with the paths that rules need. Each request counts for
+// only the first of them.
+func (pg *PolicyGenerator) withRulePaths(counts map[requestKey]int) map[requestKey]int {
+	out := make(map[requestKey]int, len(counts))
+	for k, n := range counts {
+		for _, path := range pg.rulePaths(k.path) {
+			k.path = path
+			out[k] += n
+			n = 0
+		}
+	}
+	return out
+}
+
+// compileOperations compiles an ALLOW rule with the methods and paths of operations.
+func compileOperations(operations []PolicyRuleOperation) (authz.Chain, error) {
+	rule := &securityv1beta1.Rule{}
+	for _, op := range operations {
+		if len(op.Paths) > 0 {
+			rule.To = append(rule.To, &securityv1beta1.Rule_To{
+				Operation: &securityv1beta1.Operation{Methods: op.Methods, Paths: op.Paths, NotPaths: op.NotPaths},
+			})
+		}
+	}
+	const namespace = "generated"
+	policy := istio.Policy{
+		Namespace: namespace,
+		Name:      "rule",
+		Spec:      &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}},
+	}
+	pod := &istio.Workload{Namespace: namespace, Mode: istio.HasSidecar}
+	rules, err := istio.Compile([]istio.Policy{policy}, istio.Target{Workload: pod})
+	if err != nil {
+		return nil, err
+	}
+	return rules.Chain()
+}
+
+// admitsRequest reports whether gowaypoint allows a request under chain. path is that
+// of a requestKey.
+func admitsRequest(chain authz.Chain, method, path string) bool {
+	return chain.Decide(&authz.Request{
+		HTTP:          true,
+		Method:        method,
+		Path:          strings.ReplaceAll(path, segmentWildcard, "any0value"),
+		CheckReadings: true,
+	}).Allowed
+}
+
+// findDeniedRequests records in pg.leftOut the requests that the rules of policies were
+// written for, but deny. For example, notPaths also excludes other spellings of its paths.
+func (pg *PolicyGenerator) findDeniedRequests(policies []GeneratedPolicy) error {
+	type clientOf struct {
+		destination policyTarget
+		client      string
+	}
+	rules := map[clientOf]*GeneratedRule{}
+	for _, p := range policies {
+		for i := range p.Rules {
+			rule := &p.Rules[i]
+			if p.KeptRules != nil || !slices.ContainsFunc(rule.Operations, mayDenyOwnRequests) {
+				continue
+			}
+			to := policyTarget{p.Service, p.UsesWorkloadSelector}
+			for _, client := range rule.Principals {
+				rules[clientOf{to, client}] = rule
+			}
+			if len(rule.Principals) == 0 {
+				rules[clientOf{to, ""}] = rule
+			}
+		}
+	}
+	keys := slices.DeleteFunc(slices.Collect(maps.Keys(pg.requestCounts)), func(k requestKey) bool {
+		return k.method == "" || rules[clientOf{k.destination, k.client}] == nil
+	})
+	slices.SortFunc(keys, compareRequestKeys)
+	chains := map[*GeneratedRule]authz.Chain{}
+	for _, k := range keys {
+		rule := rules[clientOf{k.destination, k.client}]
+		if chains[rule] == nil {
+			chain, err := compileOperations(rule.Operations)
+			if err != nil {
+				return err
+			}
+			chains[rule] = chain
+		}
+		if !admitsRequest(chains[rule], k.method, k.path) {
+			pg.describeLeftOut(k.destination, ObservedRequest{Client: k.client, Method: k.method, Path: k.path}, reasonAmbiguousPath)
+		}
+	}
+	return nil
+}
+
+// mayDenyOwnRequests reports whether op has more than the literal paths of its requests.
+func mayDenyOwnRequests(op PolicyRuleOperation) bool {
+	return slices.ContainsFunc(op.Paths, func(path string) bool { return strings.Contains(path, "*") })
+}
+
+const reasonAmbiguousPath = "a backend may read the path as another one, which the policy does not allow"
