@@ -79,6 +79,12 @@ spec:
   - from: [{source: {namespaces: [tests]}}]
   - to: [{operation: {paths: ["/static/[key]", /static/a/b]}}]
 `
+	const envoyWaypoint = `---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: waypoint, namespace: shop}
+spec: {gatewayClassName: istio-waypoint}
+`
 	const cases = `defaults: {source: web/front, method: POST, path: /static/x}
 cases:
 - {name: anonymous, from: nobody, expect: DIFFERS}
@@ -92,7 +98,7 @@ cases:
 - {name: short identity, from: tests/x, expect: deny, by: "shop/deny[0]"}
 `
 	t.Chdir(t.TempDir())
-	testutil.WriteFile(t, "p.yaml", policies)
+	testutil.WriteFile(t, "p.yaml", policies+envoyWaypoint)
 	testutil.WriteFile(t, "mesh.yaml", strings.ReplaceAll(cases, "DIFFERS", "allow"))
 	testutil.WriteFile(t, "server.yaml", strings.ReplaceAll(cases, "DIFFERS", "deny"))
 	authztest.Run(t, "p.yaml", "mesh.yaml")

@@ -60,6 +60,7 @@ func (e *envoyConfigReader) findOverrides(chain *FilterChain, hcm *documentNode)
 			chain.MissingRoutes = name
 		}
 	}
+	chain.routes = readChainRoutes(routes)
 	configured := map[string]bool{}
 	routes.addConfiguredFilters(configured)
 	// An upgrade, such as a WebSocket, can replace the whole list of filters.

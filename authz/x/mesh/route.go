@@ -207,6 +207,21 @@ func (r *Rule) Apply(q query.Query) query.Query {
 	return q
 }
 
+// PrefixRewrite returns the change that r makes to the start of path, which it matches. That
+// is the zero value unless istiod configures the change as a prefix rewrite.
+func (r *Rule) PrefixRewrite(path string) authz.PrefixRewrite {
+	w := &r.Rewrite
+	isRegex := w.Path != "" || w.compiled != nil || (w.Prefix == "/" && r.Path.segments)
+	if isRegex {
+		return authz.PrefixRewrite{}
+	}
+	matched, _, _ := strings.Cut(path, "?")
+	if r.Path.Exact == "" && r.Path.Regex == "" {
+		matched = matched[:min(len(cmp.Or(r.Path.Prefix, "/")), len(matched))]
+	}
+	return query.NewPrefixRewrite(matched, w.Prefix, path[len(matched):])
+}
+
 func (r *Rule) rewritePath(path string) string {
 	w := &r.Rewrite
 	switch {

@@ -19,7 +19,9 @@
 // in both revisions. A task whose proxies, routes and policies are the same in both needs
 // no search, and tasks with equal fingerprints share one. For the others, the solver looks
 // for a request that one revision allows and the other does not (prove.go), and the
-// evaluator, which the proxy also uses, must confirm each example. The result is:
+// evaluator, which the proxy also uses, must confirm each example. The solver models Envoy, so
+// the paths and hosts in edited rules are tried on gowaypoint too (named_readings.go). The
+// result is:
 //
 //   - [Sampled] if the evaluator did not confirm an example, the path normalization
 //     changes, or the solver gave up. The solver's model is then too coarse, so generated

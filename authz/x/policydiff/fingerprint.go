@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -63,7 +64,7 @@ func DestinationPolicyFingerprint(
 	same = old.fingerprint == current.fingerprint && !current.seesAccountChanges(&o) &&
 		!slices.ContainsFunc(current.enforcedPolicies, isChanged)
 	both := joinFingerprints([]fingerprint{old.fingerprint, current.fingerprint})
-	digest := sha256.Sum256([]byte(both.proxies + both.policies))
+	digest := sha256.Sum256([]byte(both.proxies + both.policies + strconv.FormatBool(o.TryReadings && current.mayRunGowaypoint())))
 	return hex.EncodeToString(digest[:]), same, nil
 }
 

@@ -135,6 +135,7 @@ func (b *taskBuilder) trafficTo(destination istio.Object) []Traffic {
 		o.Workloads = b.workloads
 		o.FindBypasses = true
 		o.NameValues = !b.onlyAdditions
+		o.TryReadings = !b.onlyAdditions && b.whole == nil
 		o.AssumeTokens = !b.onlyAdditions && !b.options.FromCluster
 		o.CountCoverage = b.options.CountCoverage
 		o.MaxRequests = b.options.MaxRequests

@@ -18,6 +18,7 @@ func (r *Result) WriteJSON(w io.Writer) error {
 		Decision  Decision `json:"decision,omitempty"`
 		DecidedBy string   `json:"decidedBy,omitempty"`
 		Reasons   []string `json:"reasons,omitempty"`
+		Warning   string   `json:"warning,omitempty"`
 		Error     string   `json:"error,omitempty"`
 	}
 	cases := []jsonCase{}
@@ -33,6 +34,7 @@ func (r *Result) WriteJSON(w io.Writer) error {
 			Decision:  o.ActualDecision,
 			DecidedBy: o.DecidedBy,
 			Reasons:   o.FailureReasons,
+			Warning:   o.Warning,
 		}
 		if o.Err != nil {
 			c.Error = o.Err.Error()

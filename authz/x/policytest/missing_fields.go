@@ -15,6 +15,8 @@ var factSteps = map[proxypath.Fact]string{
 	proxypath.Port:               "set port in the case or in defaults",
 	proxypath.WaypointAddress:    "a case cannot set that address, so admit the waypoint by its identity",
 	proxypath.PodAddress:         "add the Pods with their status.podIP to the input, or remove destination.ip from the pods' policies",
+	proxypath.WaypointProxy:      "add " + proxypath.ShowProxyStep,
+	proxypath.ClientRole:         "add the client's workload or Gateway to the input",
 	proxypath.TargetPort:         "add a Deployment or Pod that declares that port to the input, or use the number in the Service",
 }
 

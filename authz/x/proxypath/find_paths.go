@@ -171,6 +171,12 @@ func (f *pathFinder) addSequence(w ProxySequence) {
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
 		g.addProxyUnknowns(i, p)
+		if p.Enforcer == istio.ByWaypoint {
+			p.runtime = new(f.manifests.WaypointRuntime(p.GatewayOrWorkload))
+			if own := len(p.PrecedingRules); own < len(f.rules) {
+				p.runtime.Rewrite = f.rules[own].PrefixRewrite
+			}
+		}
 		for _, note := range f.manifests.SetExtensionProviders(&p.Target) {
 			f.addNote("%s", note)
 		}

@@ -28,12 +28,19 @@ const (
 	TargetPort         Fact = "the number of the Service's named targetPort"
 )
 
+// The further facts that [Evaluator.Resolve] looks for.
+const (
+	WaypointProxy Fact = "the waypoint's proxy" // Envoy or gowaypoint
+	ClientRole    Fact = "the client's role"    // gateway or application
+)
+
 // A MissingFact is a fact that the policies test, with the values that it may have.
 type MissingFact struct {
 	Fact
 	Values []string
 
-	areReal bool // the input has these values, so they are not just examples
+	areReal  bool // the input has these values
+	isChoice bool // no other value exists
 }
 
 // MissingFacts lists the facts that one query lacks.
@@ -45,12 +52,14 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 	var all, direct, atWaypoint, behindWaypoint, withoutPort, withoutTargetPort []dnf.Constraint
 	var waypoints []string
 	seesForwardedFor := q.ForwardedFor().IsValid()
+	isDistrusted := false
 	for _, r := range slices.Concat(a.Results...) {
 		tested := e.constraintsAt(&r)
 		all = append(all, tested...)
 		if seen := r.ToRequestAsReceived(*q); (seen.AtGateway || seen.IsTCPConnection) && len(tested) > 0 {
 			seesForwardedFor = false
 		}
+		isDistrusted = isDistrusted || (mayRunGowaypoint(r.runtime, q.Prediction) && r.runtime.Distrusts(q))
 		if r.WaypointIdentity != "" {
 			behindWaypoint = append(behindWaypoint, tested...)
 			waypoints = append(waypoints, r.WaypointIdentity)
@@ -66,11 +75,12 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 			withoutPort = append(withoutPort, tested...)
 		}
 	}
+	peerIsRemote := !q.RemoteIP.IsValid() && !seesForwardedFor
 	var facts MissingFacts
 	if q.Host == "" && !a.IsPlainTCP {
 		facts.add(Host, witness.Hosts(all))
 	}
-	if values := sourceAddresses(q, direct, seesForwardedFor, clientAddresses); !q.SourceIP.IsValid() && values != nil {
+	if values := sourceAddresses(direct, peerIsRemote || isDistrusted, clientAddresses); !q.SourceIP.IsValid() && values != nil {
 		facts = append(facts, MissingFact{Fact: ClientAddress, Values: values, areReal: len(clientAddresses) > 0})
 	}
 	if !q.DestinationIP.IsValid() {
@@ -78,7 +88,7 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 	}
 	facts.add(PodAddress, formatAddresses(e.podAddresses(a, q)))
 	waypointAddresses := e.Manifests.AddressesOf(waypoints...)
-	facts.add(WaypointAddress, sourceAddresses(q, behindWaypoint, seesForwardedFor, waypointAddresses))
+	facts.add(WaypointAddress, sourceAddresses(behindWaypoint, peerIsRemote, waypointAddresses))
 	// An unknown port matches every DENY rule and no ALLOW rule, so it cannot cause an ALLOW.
 	if decision, _ := a.PolicyDecision(); decision == Deny || decision == DelegateToProvider {
 		facts.add(Port, e.destinationPorts(a, withoutPort))
@@ -88,14 +98,14 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 }
 
 // findMissingFactsAt is like [Evaluator.FindMissingFacts] for a single proxy that sees the
-// client, knows the port, and enforces policies.
-func findMissingFactsAt(policies []istio.Policy, q *query.Query) (facts MissingFacts) {
-	tested := constraintsOf(policies)
+// client, knows the port, and has the given constraints. w describes it.
+func findMissingFactsAt(w *query.Waypoint, tested []dnf.Constraint, q *query.Query) (facts MissingFacts) {
 	if q.Host == "" && !q.IsTCPConnection {
 		facts.add(Host, witness.Hosts(tested))
 	}
 	if !q.SourceIP.IsValid() {
-		facts.add(ClientAddress, sourceAddresses(q, tested, q.ForwardedFor().IsValid() && !q.IsTCPConnection, nil))
+		isDistrusted := mayRunGowaypoint(w, q.Prediction) && w.Distrusts(q)
+		facts.add(ClientAddress, sourceAddresses(tested, !q.IsForwarded() || isDistrusted, nil))
 	}
 	if !q.DestinationIP.IsValid() {
 		facts.add(DestinationAddress, formatAddresses(witness.Addresses(tested, dnf.DestinationIP)))
@@ -133,10 +143,11 @@ func constraintsOf(policies []istio.Policy) (all []dnf.Constraint) {
 }
 
 // sourceAddresses returns the addresses to try for the peer of the proxies that test the
-// given constraints. Those are the known ones, if there are any.
-func sourceAddresses(q *query.Query, tested []dnf.Constraint, seesForwardedFor bool, known []netip.Addr) []string {
+// given constraints. Those are the known ones, if there are any. isRemote is true if the
+// peer's address is also tested as the remote one.
+func sourceAddresses(tested []dnf.Constraint, isRemote bool, known []netip.Addr) []string {
 	kinds := []dnf.AttributeKind{dnf.SourceIP}
-	if !q.RemoteIP.IsValid() && !seesForwardedFor {
+	if isRemote {
 		kinds = append(kinds, dnf.RemoteIP)
 	}
 	possible := witness.Addresses(tested, kinds...)
@@ -263,6 +274,12 @@ func (facts MissingFacts) Apply(q query.Query, indexes []int) query.Query {
 			q.Port = uint16(port)
 		case TargetPort:
 			q.TargetPort = uint16(port)
+		case WaypointProxy:
+			if value == string(query.Gowaypoint) {
+				q.Prediction = query.GowaypointUnlessShown
+			}
+		case ClientRole:
+			q.FromGateway = value == gatewayRole
 		}
 	}
 	return q

@@ -201,6 +201,13 @@ type Proxy struct {
 	// podIPs holds the addresses of the pods that the proxy serves. It is nil unless
 	// the input has them all.
 	podIPs []netip.Addr
+	// runtime is set for a waypoint.
+	runtime *query.Waypoint
+}
+
+// MayRunGowaypoint reports whether p is a waypoint that is not known to run Envoy.
+func (p *Proxy) MayRunGowaypoint() bool {
+	return p.runtime != nil && p.runtime.RunsGowaypoint(query.GowaypointUnlessShown)
 }
 
 // ToRequestAsReceived returns the client's request q as the proxy p sees it.
@@ -211,6 +218,7 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	q.IsTCPConnection = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port
 	q.AtGateway = p.Enforcer == istio.ByGateway
+	q.ArriveAt(p.runtime)
 	if p.Enforcer != istio.ByWaypoint {
 		q.Port = cmp.Or(p.Port, q.TargetPort)
 		q.DestinationIP = p.podIP(&q)

@@ -1,7 +1,7 @@
 package proxypath
 
 import (
-	"fmt"
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -21,6 +21,11 @@ type Resolution struct {
 	Result *AuthzResultsByPath
 	// Doubt is nil if the decision for Query holds whatever the missing facts are.
 	Doubt *Doubt
+	// OnGowaypoint is set if a waypoint runs Envoy, and gowaypoint would or might decide
+	// otherwise in its place.
+	OnGowaypoint *Resolution
+
+	outcome string // of Query
 }
 
 // A Doubt is something that decides a request, and that the input does not show.
@@ -59,13 +64,23 @@ func (d *Doubt) Reason() string { return "the decision depends on " + d.Subject(
 // A Decider returns a text that is equal for requests with equal decisions.
 type Decider func(query.Query) (outcome string, err error)
 
-// Resolve is like [Evaluator.Evaluate], but also tries the values of the facts that q lacks,
-// and another waypoint if the one on the path is a guess. clientAddresses, if known, are
-// those of the client.
+// Resolve is like [Evaluator.Evaluate], but predicts the proxy that each waypoint runs, unless
+// q has another prediction than the default. It also tries the values of the facts that q
+// and the input lack, and another waypoint if the one on the path is a guess.
+// clientAddresses, if known, are those of the client.
 func (e *Evaluator) Resolve(o Options, q query.Query, clientAddresses []netip.Addr) (Resolution, error) {
-	r, err := e.resolveFacts(o, q, clientAddresses, (*AuthzResultsByPath).outcome)
+	q.Prediction = cmp.Or(q.Prediction, query.EnvoyUnlessShown)
+	resolveQuery := func(q query.Query) (Resolution, error) {
+		return e.resolveFacts(o, q, clientAddresses, (*AuthzResultsByPath).outcome)
+	}
+	r, err := resolveQuery(q)
 	if err != nil || r.Doubt != nil {
 		return r, err
+	}
+	if q.Prediction != query.GowaypointEverywhere && r.Result.passesEnvoy() {
+		if err := r.compareWithGowaypoint(q, resolveQuery); err != nil {
+			return r, err
+		}
 	}
 	decision, _ := r.Result.PolicyDecision()
 	guess, isGuess := e.guessedWaypoint(r.Result, o)
@@ -73,6 +88,13 @@ func (e *Evaluator) Resolve(o Options, q query.Query, clientAddresses []netip.Ad
 		return r, nil
 	}
 	o.Waypoint = guess.other()
+	// The doubt is about policies, so the other waypoint runs the same proxy.
+	switch runtime := e.Manifests.WaypointRuntime(guess.Gateway); {
+	case runtime.RunsGowaypoint(q.Prediction):
+		q.Prediction = query.GowaypointEverywhere
+	case runtime.Implementation == query.Envoy:
+		q.Prediction = query.EnvoyEverywhere
+	}
 	denied, isDenied, err := e.findDenialAtWaypoint(o, q, clientAddresses)
 	if isDenied {
 		uses := "the " + guess.Service.Kind + " uses "
@@ -85,59 +107,93 @@ func (e *Evaluator) Resolve(o Options, q query.Query, clientAddresses []netip.Ad
 }
 
 // ResolveAt is like [Evaluator.Resolve] for a single proxy that sees the client, knows the
-// port, and enforces policies. decide evaluates a request at that proxy.
-func ResolveAt(policies []istio.Policy, q query.Query, decide Decider) (Resolution, error) {
-	return resolve(findMissingFactsAt(policies, &q), q, decide)
+// port, and enforces policies. w describes it, and decide evaluates a request there.
+func (e *Evaluator) ResolveAt(w *query.Waypoint, policies []istio.Policy, q query.Query, decide Decider) (Resolution, error) {
+	tested := constraintsOf(policies)
+	q.Prediction = query.EnvoyUnlessShown
+	q, knowsRole := e.withClientRole(Options{}, q)
+	resolveQuery := func(q query.Query) (Resolution, error) {
+		facts := findMissingFactsAt(w, tested, &q)
+		facts.addGowaypointFacts(w, tested, &q, knowsRole)
+		asGiven, err := decide(q)
+		if err != nil {
+			return Resolution{}, err
+		}
+		r := Resolution{Query: q, outcome: asGiven}
+		_, err = r.tryFacts(facts, decide)
+		return r, err
+	}
+	r, err := resolveQuery(q)
+	if err == nil && r.Doubt == nil && w.Implementation == query.Envoy {
+		err = r.compareWithGowaypoint(q, resolveQuery)
+	}
+	return r, err
+}
+
+// compareWithGowaypoint sets r.OnGowaypoint. r is the result of resolve for q.
+func (r *Resolution) compareWithGowaypoint(q query.Query, resolve func(query.Query) (Resolution, error)) error {
+	q.Prediction = query.GowaypointEverywhere
+	other, err := resolve(q)
+	if err == nil && (other.Doubt != nil || other.outcome != r.outcome) {
+		r.OnGowaypoint = &other
+	}
+	return err
 }
 
 // resolveFacts is like Resolve, but trusts the waypoint. outcome describes a result.
 func (e *Evaluator) resolveFacts(
 	o Options, q query.Query, clientAddresses []netip.Addr, outcome func(*AuthzResultsByPath) string,
 ) (Resolution, error) {
+	q, knowsRole := e.withClientRole(o, q)
 	asGiven, err := e.Evaluate(o, &q)
 	if err != nil {
 		return Resolution{}, err
 	}
 	facts := e.FindMissingFacts(asGiven, &q, clientAddresses)
-	if len(facts) == 0 {
-		return Resolution{Query: q, Result: asGiven}, nil
+	for _, at := range slices.Concat(asGiven.Results...) {
+		if len(at.Rules.AuthzFilterChain) > 0 {
+			facts.addGowaypointFacts(at.runtime, e.constraintsAt(&at), &q, knowsRole)
+		}
 	}
-	r, err := resolve(facts, q, func(trial query.Query) (string, error) {
+	r := Resolution{Query: q, Result: asGiven, outcome: outcome(asGiven)}
+	addedFacts, err := r.tryFacts(facts, func(trial query.Query) (string, error) {
 		result, err := e.Evaluate(o, &trial)
 		if err != nil {
 			return "", err
 		}
 		return outcome(result), nil
 	})
-	if err != nil {
-		return r, err
+	if addedFacts {
+		r.Result, err = e.Evaluate(o, &r.Query)
 	}
-	r.Result, err = e.Evaluate(o, &r.Query)
 	return r, err
 }
 
-// resolve decides q with all values of facts.
-func resolve(facts MissingFacts, q query.Query, decide Decider) (Resolution, error) {
-	r := Resolution{Query: q}
-	deciding, examples, err := facts.Try(q, decide)
+// tryFacts decides r.Query with all values of facts, and sets r.Doubt if they matter. It
+// reports whether it has added values to r.Query.
+func (r *Resolution) tryFacts(facts MissingFacts, decide Decider) (addedFacts bool, err error) {
+	if len(facts) == 0 {
+		return false, nil
+	}
+	var withFacts string
+	deciding, examples, err := facts.Try(r.Query, func(trial query.Query) (_ string, err error) {
+		withFacts, err = decide(trial)
+		return withFacts, err
+	})
 	if err != nil {
-		return r, err
+		return false, err
 	}
 	if deciding != nil {
-		r.Doubt = facts.doubt(q, deciding, examples)
-		return r, nil
+		r.Doubt = facts.doubt(r.Query, deciding, examples)
+		return false, nil
 	}
 	// Any value will do, but a missing one may not: hosts: ["*"] does not match it.
-	settled := facts.Apply(q, examples[0])
-	withFacts, err := decide(settled)
-	if err != nil {
-		return r, err
+	if withFacts == r.outcome && !slices.ContainsFunc(facts, MissingFact.belongsInReport) {
+		return false, nil
 	}
-	withoutFacts, err := decide(q)
-	if withFacts != withoutFacts || slices.ContainsFunc(facts, MissingFact.belongsInReport) {
-		r.Query = settled
-	}
-	return r, err
+	r.Query = facts.Apply(r.Query, examples[0])
+	r.outcome = withFacts
+	return true, nil
 }
 
 // belongsInReport reports whether an explanation would mislead without a value of f.
@@ -152,7 +208,11 @@ func (facts MissingFacts) doubt(q query.Query, deciding []int, examples [][]int)
 	for _, example := range examples {
 		var conditions []string
 		for _, i := range deciding {
-			conditions = append(conditions, fmt.Sprintf("%s is, for example, %s", facts[i].Fact, facts[i].Values[example[i]]))
+			verb := " is, for example, "
+			if facts[i].isChoice {
+				verb = " is "
+			}
+			conditions = append(conditions, string(facts[i].Fact)+verb+facts[i].Values[example[i]])
 		}
 		d.Possibilities = append(d.Possibilities,
 			Possibility{Condition: strings.Join(conditions, ", and "), Query: facts.Apply(q, example)})

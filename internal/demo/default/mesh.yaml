@@ -13,6 +13,8 @@ metadata:
   name: waypoint
   labels:
     istio.io/waypoint-for: service
+  annotations:
+    sidecar.istio.io/proxyImage: localhost/gowaypoint/waypoint:0.1.0 # "waypoint authz" then predicts gowaypoint.
 spec:
   gatewayClassName: istio-waypoint
   listeners:

@@ -1,0 +1,70 @@
+package manifest
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// Runtime is like [Set.WaypointRuntime] for the proxy that c belongs to.
+func (c *FilterChain) Runtime() *query.Waypoint {
+	w := &query.Waypoint{Rewrite: c.prefixRewrite}
+	// Sidecars and gateways run Envoy.
+	mayBeWaypoint := c.ListenerName == "" || c.ListenerName == "main_internal" || strings.HasPrefix(c.Name, "inbound-vip|")
+	switch {
+	case c.UserAgent == "gowaypoint":
+		w.Implementation = query.Gowaypoint
+	case c.UserAgent == "envoy" || !mayBeWaypoint:
+		w.Implementation = query.Envoy
+	}
+	return w
+}
+
+// A chainRoute is a route of a dump that matches requests by their path alone.
+type chainRoute struct {
+	prefix string
+	// isExact and isSegments limit what may follow the prefix.
+	isExact, isSegments bool
+	replacement         string // empty if the route rewrites no prefix
+}
+
+// readChainRoutes returns the routes in config, a RouteConfiguration, or nil if none rewrites
+// a prefix. It omits the routes that have a regular expression or further conditions.
+func readChainRoutes(config *documentNode) (all []chainRoute) {
+	for _, host := range config.protoList("virtual_hosts") {
+		for _, route := range host.protoList("routes") {
+			match := route.memberValue("match")
+			exact, segments := match.protoString("path"), match.protoString("path_separated_prefix")
+			prefix := cmp.Or(match.protoString("prefix"), exact, segments)
+			if prefix == "" || len(match.protoList("headers"))+len(match.protoList("query_parameters")) > 0 {
+				continue
+			}
+			all = append(all, chainRoute{
+				prefix:      prefix,
+				isExact:     exact != "",
+				isSegments:  segments != "",
+				replacement: route.memberValue("route").protoString("prefix_rewrite"),
+			})
+		}
+	}
+	if !slices.ContainsFunc(all, func(r chainRoute) bool { return r.replacement != "" }) {
+		return nil
+	}
+	return all
+}
+
+// prefixRewrite returns the change that the first matching route of c makes to path.
+func (c *FilterChain) prefixRewrite(path string) authz.PrefixRewrite {
+	path, _, _ = strings.Cut(path, "?")
+	for _, r := range c.routes {
+		rest, hasPrefix := strings.CutPrefix(path, r.prefix)
+		mayFollow := rest == "" || (!r.isExact && (!r.isSegments || rest[0] == '/'))
+		if hasPrefix && mayFollow {
+			return query.NewPrefixRewrite(r.prefix, r.replacement, rest)
+		}
+	}
+	return authz.PrefixRewrite{}
+}

@@ -1,0 +1,135 @@
+package policydiff
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/solver"
+)
+
+// The solver models Envoy. gowaypoint also tests how a backend may read a request, so a DENY
+// of /api/ denies /api too, until an edit exempts that path. Such an edit names the path or
+// host that it affects. This file tries those on gowaypoint.
+
+// mayRunGowaypoint reports whether a waypoint on the paths of ev is not known to run Envoy.
+func (ev *evaluator) mayRunGowaypoint() bool {
+	return slices.ContainsFunc(ev.listProxiesOnAllPaths(), (*proxypath.Proxy).MayRunGowaypoint)
+}
+
+// tryNamedReadings adds the changes that only gowaypoint has, for the paths and hosts in
+// the edited rules.
+func (pr *prover) tryNamedReadings() error {
+	if pr.settings.TCP || !pr.after.mayRunGowaypoint() {
+		return nil
+	}
+	rules := editedWaypointRules(pr.before.enforcedPolicies, pr.after.enforcedPolicies)
+	if len(rules) == 0 {
+		return nil
+	}
+	classes, err := pr.requestClasses()
+	if err != nil {
+		return err
+	}
+	var passing []solver.Formula // gowaypoint, too, denies what Envoy denies
+	for _, class := range classes {
+		var cases []solver.Formula
+		for _, one := range class.cases.After {
+			if len(one.Proxies) > 0 && one.Proxies[0].MayRunGowaypoint() {
+				cases = append(cases, pr.solver.And(one.When, one.Gate.Passes()))
+			}
+		}
+		passing = append(passing, pr.solver.And(pr.solver.Or(cases...), pr.solver.Or(class.members...)))
+	}
+	for i := range rules {
+		for _, named := range pr.namedRequests(&rules[i]) {
+			for _, passes := range passing {
+				if q, ok := pr.solver.Solve(named, passes); ok {
+					pr.tryOnGowaypoint(q)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// editedWaypointRules returns the rules with targetRefs that only one of the lists has.
+func editedWaypointRules(before, after []istio.Policy) (edited []dnf.ExpandedRule) {
+	rules := Pair[[]dnf.ExpandedRule]{dnf.ExpandRules(before), dnf.ExpandRules(after)}
+	isEnforced := func(r *dnf.ExpandedRule) bool {
+		return len(manifest.TargetRefs(r.Policy())) > 0 && !manifest.IsDryRun(r.Policy())
+	}
+	for side, own := range rules.all() {
+		known := map[string]bool{}
+		for _, r := range rules.at(side.other()) {
+			known[r.DeduplicationKey()] = known[r.DeduplicationKey()] || isEnforced(&r)
+		}
+		for _, r := range own {
+			if isEnforced(&r) && !known[r.DeduplicationKey()] {
+				known[r.DeduplicationKey()] = true
+				edited = append(edited, r)
+			}
+		}
+	}
+	return edited
+}
+
+// namedRequests returns a condition for each path and host that r names. It holds for the
+// requests that have this value, and that satisfy the rule's constraints on other attributes.
+func (pr *prover) namedRequests(r *dnf.ExpandedRule) (all []solver.Formula) {
+	attributes := map[dnf.AttributeKind]solver.Attribute{dnf.Path: solver.Path, dnf.Host: solver.Host}
+	for _, c := range r.Constraints {
+		attribute, hasReadings := attributes[c.Attribute.Kind]
+		if !hasReadings {
+			continue
+		}
+		others := slices.DeleteFunc(slices.Clone(r.Constraints), func(other dnf.Constraint) bool {
+			return other.Attribute == c.Attribute
+		})
+		rest := pr.translator.formula(solver.View{}, r, others...)
+		for _, value := range slices.Concat(c.Values, c.NotValues) {
+			for _, text := range instancesOf(value, attribute) {
+				// A value that is too long for a pattern is no realistic request either.
+				if pattern, err := authz.Regex(regexp.QuoteMeta(text)); err == nil {
+					all = append(all, pr.solver.And(pr.solver.Matches(solver.View{}, attribute, &pattern), rest))
+				}
+			}
+		}
+	}
+	return all
+}
+
+// instancesOf returns the simplest paths or hosts that a value of a policy matches.
+func instancesOf(value string, a solver.Attribute) []string {
+	if strings.Contains(value, "{*") {
+		return []string{strings.NewReplacer("{*}", "x", "{**}", "x").Replace(value)}
+	}
+	if suffix, ok := strings.CutPrefix(value, "*"); ok && a == solver.Path {
+		return []string{"/x" + suffix}
+	} else if ok {
+		return []string{"x" + suffix}
+	}
+	if prefix, ok := strings.CutSuffix(value, "*"); ok {
+		return []string{prefix, prefix + "x"}
+	}
+	return []string{value}
+}
+
+// tryOnGowaypoint records a change if q has one on gowaypoint, and none on Envoy.
+func (pr *prover) tryOnGowaypoint(q query.Query) {
+	onEnvoy := pr.outcomes(&q)
+	q.Prediction = query.GowaypointEverywhere
+	q.FromGateway = true // The solver's remote address is a trusted one.
+	pair := pr.outcomes(&q)
+	if onEnvoy.Before.equivalent(onEnvoy.After) && !pair.Before.equivalent(pair.After) {
+		pair.Before.qualify(", on gowaypoint")
+		pair.After.qualify(", on gowaypoint")
+		pr.found.addChange(pair, false, &q)
+	}
+}
