@@ -95,30 +95,18 @@ func TestPeerForEndpoint(t *testing.T) {
 	}
 }
 
-func TestOnlyKnownWorkloadsOutsideZtunnelAreGateways(t *testing.T) {
-	const identity = "spiffe://cluster.local/ns/ingress/sa/gateway"
+func TestWorkloadsOutsideZtunnelAreGateways(t *testing.T) {
 	addr := netip.MustParseAddr("10.0.0.1")
-	for _, c := range []struct {
-		name     string
-		workload wds.Workload
-		peer     netip.Addr
-		want     bool
-	}{
-		{"a gateway", wds.Workload{ServiceAccount: "gateway"}, addr, true},
-		{"a gateway that accepts HBONE", wds.Workload{ServiceAccount: "gateway", AcceptsHBONE: true, NativeTunnel: true}, addr, true},
-		{"a pod behind ztunnel", wds.Workload{ServiceAccount: "gateway", AcceptsHBONE: true}, addr, false},
-		{"a client behind another gateway's address", wds.Workload{ServiceAccount: "east-west"}, addr, false},
-		{"an unknown address", wds.Workload{ServiceAccount: "gateway"}, addr.Next(), false},
+	for _, c := range []struct{ acceptsHBONE, nativeTunnel, want bool }{
+		{false, false, true},
+		{true, true, true},
+		{true, false, false},
 	} {
-		w := c.workload
-		w.UID = "a"
-		w.TrustDomain = "cluster.local"
-		w.Namespace = "ingress"
-		w.Addresses = []netip.Addr{addr}
+		w := &wds.Workload{UID: "a", Addresses: []netip.Addr{addr}, AcceptsHBONE: c.acceptsHBONE, NativeTunnel: c.nativeTunnel}
 		resolver := &peerResolver{workloadTable: wds.NewTable("")}
-		resolver.workloadTable.Update([]*wds.Workload{&w}, nil)
-		if got := resolver.isGateway(c.peer, identity); got != c.want {
-			t.Errorf("%s: isGateway() = %t, want %t", c.name, got, c.want)
+		resolver.workloadTable.Update([]*wds.Workload{w}, nil)
+		if got := resolver.peerByAddr(addr).IsGateway; got != c.want {
+			t.Errorf("%+v: IsGateway = %t", c, got)
 		}
 	}
 }

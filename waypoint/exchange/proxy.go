@@ -34,9 +34,9 @@ type Proxy struct {
 	// TrustedGateways lists the identities whose x-forwarded-for header is
 	// trusted. If it is nil, the header of any client names the client's address.
 	TrustedGateways compiled.IdentityPatterns
-	// IsGateway reports whether the peer with the given address and SPIFFE ID is a
-	// gateway. It is used only without TrustedGateways. If it is nil, no peer is.
-	IsGateway func(addr netip.Addr, identity string) bool
+	// LookupClient returns the workload with the given address, or nil if it is
+	// unknown. The field may be nil.
+	LookupClient func(addr netip.Addr) *telemetry.Peer
 	// NewTunnelHandler returns the handler for a CONNECT request that was
 	// routed to an internal listener, or nil if the tunnel has no destination.
 	// It is called before the response is sent. The handler may retain a but no
