@@ -95,11 +95,12 @@ func (p *HashPolicy) hashHeader(h *message.Head) (uint64, bool) {
 	return hash, true
 }
 
-// CookieValue returns the value for a new session affinity cookie, derived from
-// a connection's remote and local addresses. As in Envoy, concurrent requests
-// on one connection therefore get the same value.
-func CookieValue(remote, local netip.AddrPort) string {
-	return fmt.Sprintf("%016x", xxhash.Sum64String(remote.String()+local.String()))
+// CookieValue returns the value for a new session affinity cookie on the connection
+// with the given client address and ID. As with a sidecar, all requests on one
+// connection get the same value. Envoy hashes only the addresses, which all tunnels
+// of an HBONE connection share.
+func CookieValue(remote netip.AddrPort, connID uint64) string {
+	return fmt.Sprintf("%016x", xxhash.Sum64String(fmt.Sprint(remote, " ", connID)))
 }
 
 // SetCookie returns the value of the Set-Cookie header that gives the client
