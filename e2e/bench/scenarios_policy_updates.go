@@ -1,9 +1,12 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
@@ -21,7 +24,7 @@ const (
 	policyUpdatePause = time.Second
 )
 
-// policyUpdateScenarios returns the scenario that measures how long a new DENY
+// policyUpdateScenarios returns the scenarios that measure how long a new DENY
 // rule goes unenforced.
 func policyUpdateScenarios() []Scenario {
 	return []Scenario{{
@@ -31,10 +34,43 @@ func policyUpdateScenarios() []Scenario {
 		customMeasureFunc: func(ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario) (*Sample, error) {
 			return l.measureMesh(ctx, kind, s, 1000, (*meshRun).timePolicyUpdates)
 		},
+	}, {
+		Name:        "policy-updates-busy",
+		Description: "like policy-updates, while the closed loop of `mesh` saturates the proxy",
+		customMeasureFunc: func(ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario) (*Sample, error) {
+			return l.measureMesh(ctx, kind, s, 1000, (*meshRun).timePolicyUpdatesUnderLoad)
+		},
 	}}
 }
 
 func (m *meshRun) timePolicyUpdates(ctx context.Context) error {
+	if err := m.timeStartup(); err != nil {
+		return err
+	}
+	return m.timeDenials(ctx)
+}
+
+func (m *meshRun) timePolicyUpdatesUnderLoad(ctx context.Context) error {
+	if err := m.timeStartup(); err != nil {
+		return err
+	}
+	var isDone atomic.Bool
+	var callers sync.WaitGroup
+	errs := make([]error, len(m.callers))
+	for i, c := range m.callers {
+		callers.Go(func() {
+			for errs[i] == nil && !isDone.Load() {
+				errs[i] = c.Do(c.Next())
+			}
+		})
+	}
+	err := m.timeDenials(ctx)
+	isDone.Store(true)
+	callers.Wait()
+	return cmp.Or(err, cmp.Or(errs...))
+}
+
+func (m *meshRun) timeStartup() error {
 	used, err := proxyproc.CPUTime(m.proxy.PID())
 	if err != nil {
 		return err
@@ -45,7 +81,10 @@ func (m *meshRun) timePolicyUpdates(ctx context.Context) error {
 		return err
 	}
 	m.sample.TimeToReadySeconds = (m.startup + time.Since(began)).Seconds()
+	return nil
+}
 
+func (m *meshRun) timeDenials(ctx context.Context) (err error) {
 	var times []time.Duration
 	for i := range 2 * policyUpdateCount {
 		took, err := m.timeDenial(ctx, fmt.Sprint("/api/retired/", i), i >= policyUpdateCount)

@@ -14,33 +14,44 @@ const (
 	// slice is how long work runs between pauses. It is less than a request's
 	// usual latency.
 	slice = 200 * time.Microsecond
-	// maxDelay limits the sum of the pauses, so that a busy proxy still applies
-	// updates, and answers well within Prometheus's default timeout of 10 s.
-	maxDelay = 2 * time.Second
+	// workPerPause is how many times longer the work runs than it pauses. On a
+	// saturated thread, a pause lasts as long as the whole queue of requests. Without
+	// this limit, a new DENY policy would wait for seconds.
+	workPerPause = 2
 )
 
 // A Pacer paces one piece of work, such as a scrape. The zero value is ready to
 // use. A Pacer is not safe for concurrent use.
 type Pacer struct {
-	resumed time.Time
-	delay   time.Duration // the sum of the pauses
+	resumed        time.Time
+	worked, paused time.Duration // until resumed
 }
 
 // Step marks a point at which the work may pause. It pauses only if the process
 // has a single thread, and only for as long as other goroutines have work to do.
+// The pauses take at most a third of the time, plus the length of the last one.
 func (p *Pacer) Step() {
+	p.step(func() {
+		if runtime.GOMAXPROCS(0) == 1 {
+			awaitPoller()
+		}
+	})
+}
+
+func (p *Pacer) step(pause func()) {
 	now := time.Now()
 	if p.resumed.IsZero() {
 		p.resumed = now
 	}
-	if now.Sub(p.resumed) < slice || p.delay >= maxDelay {
+	running := now.Sub(p.resumed)
+	hasUsedShare := p.paused*workPerPause > p.worked+running
+	if running < slice || hasUsedShare {
 		return
 	}
-	if runtime.GOMAXPROCS(0) == 1 {
-		awaitPoller()
-	}
+	pause()
+	p.worked += running
 	p.resumed = time.Now()
-	p.delay += p.resumed.Sub(now)
+	p.paused += p.resumed.Sub(now)
 }
 
 // awaitPoller returns once the runtime has polled the network. It waits for a pipe

@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -48,13 +49,35 @@ func TestStepLetsReaderRun(t *testing.T) {
 	}
 }
 
-func TestStepStopsPausingAtLimit(t *testing.T) {
-	start := time.Now().Add(-time.Minute)
-	for delay, wantPause := range map[time.Duration]bool{0: true, maxDelay - 1: true, maxDelay: false} {
-		p := Pacer{resumed: start, delay: delay}
-		p.Step()
-		if paused := p.resumed.After(start); paused != wantPause {
-			t.Errorf("after pauses of %v: paused = %v, want %v", delay, paused, wantPause)
-		}
+// TestPausesTakeOnlyTheirShare simulates an update of one second beside queues of
+// requests that each pause has to wait for.
+func TestPausesTakeOnlyTheirShare(t *testing.T) {
+	const work, workPerStep = time.Second, 50 * time.Microsecond
+	for _, c := range []struct {
+		queue     time.Duration
+		minPauses int
+	}{
+		{10 * time.Microsecond, 5000 - 1}, // after every slice
+		{time.Millisecond, 499},
+		{40 * time.Millisecond, 12},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var p Pacer
+			began := time.Now()
+			pauses := 0
+			for range work / workPerStep {
+				p.step(func() {
+					pauses++
+					time.Sleep(c.queue)
+				})
+				time.Sleep(workPerStep)
+			}
+			if took, limit := time.Since(began), work*3/2+c.queue; took > limit {
+				t.Errorf("with pauses of %v, the work took %v, want at most %v", c.queue, took, limit)
+			}
+			if pauses < c.minPauses {
+				t.Errorf("got %d pauses of %v, want at least %d", pauses, c.queue, c.minPauses)
+			}
+		})
 	}
 }
