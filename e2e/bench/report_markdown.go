@@ -28,7 +28,7 @@ headline is the [mesh workload](#the-mesh-workload): 50 Services, 50 clients, an
 		"A range shows the lowest and the highest round. " +
 		"If the ranges overlap, the results do not show that either proxy is better, so there is no ratio. " +
 		"The last rows show gowaypoint's largest losses in CPU time, working set and tail latency, " +
-		"if the [full results](#full-results) have any.\n")
+		"by the medians of the [full results](#full-results), even if the ranges overlap.\n")
 	if r.HasChart() {
 		fmt.Fprintf(&b, "\n![CPU time per request and P99 latency against the request rate](%s)\n\n"+
 			"The chart shows small requests to one Service. The floor is HAProxy as a plain TLS relay.\n", ChartPath)
@@ -87,8 +87,7 @@ func summaryTableRows() []summaryTableRow {
 }
 
 // worstRows returns, for each main measurement, a row for the scenario in which
-// gowaypoint has the highest ratio to Envoy, if it loses in any. Overlapping ranges
-// do not count as a loss.
+// gowaypoint has the highest ratio to Envoy, if its median is worse in any.
 func (r *Report) worstRows() []summaryTableRow {
 	const label = "Worst for gowaypoint"
 	var rows []summaryTableRow
@@ -105,7 +104,7 @@ func (r *Report) worstRows() []summaryTableRow {
 			if q.hideIfProxyOverloaded && s.OfferedRate == 0 {
 				continue
 			}
-			if text := r.formatHeadlineRatio(s.Name, q); text == saturatedValue || text == overlapValue {
+			if r.formatHeadlineRatio(s.Name, q) == saturatedValue {
 				continue
 			}
 			if v := r.printedRatio(s.Name, ProxyWaypoint, ProxyEnvoy, q); v > highest {

@@ -87,7 +87,7 @@ func TestSummaryHasNoRatioIfRangesOverlap(t *testing.T) {
 		{"win", []float64{13.1, 20, 21}, "0.60", false},
 		{"overlap above", []float64{12.9, 20, 21}, "overlap", false},
 		{"equal as printed", []float64{13.04, 20, 21}, "overlap", false},
-		{"overlap below", []float64{5, 6, 11.5}, "overlap", false},
+		{"overlap below", []float64{5, 6, 11.5}, "overlap", true},
 		{"loss", []float64{5, 6, 10.9}, "2.0", true},
 	} {
 		r := &Report{}
