@@ -65,7 +65,7 @@ func AllRuleDefinitions() []RuleDefinition {
 		{findingid.RangeForm, Warning, "a CIDR range has host bits set"},
 		{findingid.AllAddresses, Info, "a rule lists 0.0.0.0/0 without ::/0, or the reverse"},
 		{findingid.IPAtWaypoint, Warning, "a rule matches on the client's IP address, which an Envoy waypoint cannot see with an older istiod"},
-		{findingid.ForwardedAddress, Warning, "remoteIpBlocks trusts X-Forwarded-For, which clients can forge"},
+		{findingid.ForwardedAddress, Warning, "on Envoy, remoteIpBlocks trusts X-Forwarded-For, which clients can forge"},
 
 		{findingid.RequestPrincipalForm, Error, "a request principal does not have the form ISSUER/SUBJECT"},
 		{findingid.JWTWithoutAuthentication, Warning, "a rule depends on a JWT, but no RequestAuthentication applies to the target"},

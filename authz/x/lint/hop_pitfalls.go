@@ -3,6 +3,7 @@ package lint
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -93,7 +94,8 @@ func (l *linter) affectsTraffic(p *lintedPolicy, e *istio.Enforcement, t istio.P
 		return p.lockout == nil && slices.ContainsFunc(p.expandedRules, missesClients)
 	case findingid.SelectorBehindWaypoint, findingid.NamespaceWideNotAtWaypoint:
 		hasNoRules := len(p.expandedRules) == 0
-		if slices.ContainsFunc(p.expandedRules, missesClients) || (hasNoRules && !p.isAllow()) {
+		isMisplaced := func(r dnf.ExpandedRule) bool { return missesClients(r) && !l.deniesPodAddresses(p, &r, hops) }
+		if slices.ContainsFunc(p.expandedRules, isMisplaced) || (hasNoRules && !p.isAllow()) {
 			return true
 		}
 		isDefaultDeny := p.isAllow() && (hasNoRules || t.ID == findingid.NamespaceWideNotAtWaypoint)
@@ -123,6 +125,29 @@ func isForClientsOf(r *dnf.ExpandedRule, hops []proxypath.Hop) bool {
 		}
 		isPortUndeclared := hop.Pods.Port == 0 && hop.Pods.Target.Workload.Name != ""
 		return isPortUndeclared || matches(hop.Pods.Port)
+	})
+}
+
+// deniesPodAddresses reports whether the rule r of p denies by the destination address
+// alone. That works at the pods, unless the rule means the address of one of the
+// Services of hops.
+func (l *linter) deniesPodAddresses(p *lintedPolicy, r *dnf.ExpandedRule, hops []proxypath.Hop) bool {
+	isForPodAddresses := func(c dnf.Constraint) bool {
+		namesService := func(hop proxypath.Hop) bool {
+			address := l.manifests.ServiceAddress(hop.Waypoint.Target.Object)
+			return address.IsValid() && listsAddress(slices.Concat(c.Values, c.NotValues), address)
+		}
+		return c.Attribute.Kind == dnf.DestinationIP && !slices.ContainsFunc(hops, namesService)
+	}
+	return p.isDeny() && len(r.Constraints) > 0 && allMatch(r.Constraints, isForPodAddresses)
+}
+
+// listsAddress reports whether one of blocks, which are addresses or CIDR ranges,
+// contains address.
+func listsAddress(blocks []string, address netip.Addr) bool {
+	return slices.ContainsFunc(blocks, func(block string) bool {
+		prefix, err := netip.ParsePrefix(block)
+		return block == address.String() || (err == nil && prefix.Contains(address))
 	})
 }
 

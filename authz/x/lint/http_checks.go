@@ -228,11 +228,13 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 		text += "their requests are denied"
 	case !not:
 		text += "those requests bypass this " + p.Spec.GetAction().String() +
-			" rule. Any client can bypass the rule by adding a port"
+			" rule on Envoy. There, any client can bypass the rule by adding a port"
+		severity = l.severityOnEnvoy(p, findingid.HostPort)
 	default:
 		text += "those requests are not excluded by notHosts (or notValues)"
 		if p.isAllow() {
-			text += ". Any client can reach an excluded host by adding a port"
+			text += ". On Envoy, any client can reach an excluded host by adding a port"
+			severity = l.severityOnEnvoy(p, findingid.HostPort)
 		}
 	}
 	text = fmt.Sprintf(text, strings.TrimLeft(bare[0], "*."), quoteList(bare))
@@ -331,7 +333,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	if len(examples) == 0 {
 		return
 	}
-	severity := l.severityByRule[findingid.PathBypass]
+	severity := l.severityOnEnvoy(p, findingid.PathBypass)
 	fix := "add a DENY rule for the HTTP ports whose notPaths lists the intended paths, so that every other form of a path is denied"
 	if p.isAllow() {
 		fix = "keep notPaths, and narrow the same operation to the paths that clients need"
