@@ -64,7 +64,7 @@ func (f *pathFinder) casesForDiff(o istio.Object, state labelState, suggested []
 	case state == labelAbsent && mayLackLabel(set, o):
 		// The pods of a route's backend admit the waypoint of another Service.
 		guesses = slices.DeleteFunc(f.admittedWaypoints(o), func(w istio.Object) bool {
-			return !needsWaypoint && (isUsed(set, w) || set.GatewayByName(w.Namespace, w.Name) == nil)
+			return !needsWaypoint && (set.GatewayByName(w.Namespace, w.Name) == nil || isUsed(set, w))
 		})
 	case state == labelUnknown && !isTargeted:
 		guesses = f.admittedWaypoints(o)
