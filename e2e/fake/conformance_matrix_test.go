@@ -131,12 +131,7 @@ func runMatrix(t *testing.T, binary, release string) string {
 		return fmt.Sprintf("  clusterIP: 10.97.%d.%d\n%s", n/250, n%250+1, line)
 	})
 	m := Start(t, Options{Manifests: matrix + matrixPod})
-	ca := filepath.Join(t.TempDir(), "ca.pem")
-	testutil.WriteFile(t, ca, string(m.ca.RootPEM)+string(testutil.Must(m.ca.KeyPEM())))
-	if m.envoy != nil { // connect from the address that a port forward has
-		route := exec.CommandContext(t.Context(), "ip", "route", "add", "local", waypointIP, "dev", "lo", "src", "127.0.0.1")
-		testutil.NoError(t, route.Run())
-	}
+	ca := prepareForConformance(t, m)
 	cmd := exec.CommandContext(t.Context(), binary, "conformance", "-f", "-", "-o", "json", "--from", "127.0.0.1",
 		"--waypoint", *m.hboneAddr.Load(), "--admin", adminAddress(t, m), "--ca-cert", ca, "--ca-key", ca,
 		"--probe", "Service/default/conformance-*", "--rate", "5000")
@@ -147,6 +142,18 @@ func runMatrix(t *testing.T, binary, release string) string {
 		t.Fatalf("waypoint conformance printed no report: %v", err)
 	}
 	return string(out)
+}
+
+// prepareForConformance lets "waypoint conformance" send requests through the
+// waypoint of m. It returns a file with the certificate and the key of the mesh's CA.
+func prepareForConformance(t *testing.T, m *Mesh) string {
+	if m.envoy != nil { // connect from the address that a port forward has
+		route := exec.CommandContext(t.Context(), "ip", "route", "add", "local", waypointIP, "dev", "lo", "src", "127.0.0.1")
+		testutil.NoError(t, route.Run())
+	}
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	testutil.WriteFile(t, ca, string(m.ca.RootPEM)+string(testutil.Must(m.ca.KeyPEM())))
+	return ca
 }
 
 // adminAddress returns the admin port of the proxy that serves the clients of m.

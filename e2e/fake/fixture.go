@@ -99,6 +99,7 @@ import (
 type fixture struct {
 	path                string
 	description         string
+	base                string // see Options.Base
 	meshConfig          string
 	wantUnsupported     []string
 	wantFailureLogLines []string
@@ -155,7 +156,11 @@ func readFixture(path string) (*fixture, error) {
 	if err != nil {
 		return nil, err
 	}
-	file := golden.ParseShort(string(b))
+	return parseFixture(path, golden.ParseShort(string(b)))
+}
+
+// parseFixture returns the fixture in file. path appears in messages.
+func parseFixture(path string, file golden.Archive) (*fixture, error) {
 	f := &fixture{path: path, description: strings.TrimSpace(file.Description)}
 	for _, section := range file.Sections {
 		name, body := section.Name, strings.TrimSuffix(section.Text, "\n")

@@ -65,7 +65,8 @@ func TestMatrixPassesOnOlderReleases(t *testing.T) {
 		{"1.24", "1.31.6", verdictPartial},
 	} {
 		installed, running := testutil.Must(istio.ParseVersion(c.installed)), testutil.Must(istio.ParseVersion(c.running))
-		_, plan := planFor(t, installedMatrix(installed), Options{ProbeServices: []string{"Service/shop/conformance-*"}, Version: running})
+		options := Options{ProbeServices: []string{"Service/shop/conformance-*"}, Version: running}
+		_, plan := planFor(t, installedMatrix(installed), options)
 		var results []Result
 		for _, request := range plan.Requests {
 			results = append(results, Result{Request: request, Outcome: OutcomeAsExpected})
