@@ -61,8 +61,21 @@ func (e *edit) mayBeReal(r taskResult) bool {
 	if g := e.after.GatewayByName(o.Namespace, o.Name); o.Kind == "Gateway" && g != nil && !g.IsWaypoint() {
 		return false // No other proxy comes first, and stage 3 has compared it.
 	}
-	mayOpen := func(c DecisionChange) bool { return c.ChangeInPermissiveness() >= 0 }
-	return slices.ContainsFunc(r.difference.Changes, mayOpen) || e.confirmedServices(o) == nil
+	services := e.confirmedServices(o)
+	return services == nil || slices.ContainsFunc(r.difference.Changes, func(c DecisionChange) bool {
+		return c.ChangeInPermissiveness() >= 0 || e.mayBypassWaypoint(c.ExampleRequest.ClientIdentity, services[0])
+	})
+}
+
+// mayBypassWaypoint reports whether, according to the input, the requests of client may not
+// pass the waypoint of service. The input may then lack a label of that client.
+func (e *edit) mayBypassWaypoint(client string, service istio.Object) bool {
+	o := e.policyRevision(&e.after, manifest.ObjectName(service), false).Options
+	o.ClientIdentity = client
+	plan, err := proxypath.FindPossiblePaths(e.after.Set, o)
+	return err != nil || slices.ContainsFunc(plan.Paths, func(path proxypath.ProxySequence) bool {
+		return len(path.Proxies) == 0 || path.Proxies[0].Enforcer != istio.ByWaypoint
+	})
 }
 
 // confirmedServices returns the Services whose requests pass the destination o, which is a

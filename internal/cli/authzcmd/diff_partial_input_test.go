@@ -199,6 +199,9 @@ func TestDiffOfCompleteMeshIsDefinite(t *testing.T) {
 	mesh := waypointMesh() + allowRulesYAML("clients", cartTargetRef, frontRule)
 	complete := mesh + podsAdmitYAML("shop/waypoint")
 	moved := mesh + podsAdmitYAML("shop/l7") // A command has moved the Service to that waypoint.
+	// The only allowed client seems to be outside the mesh, because its Namespace lacks the label.
+	unlabeledClient := complete + "---\n{apiVersion: v1, kind: Namespace, metadata: {name: web}}\n---\n" +
+		"{apiVersion: v1, kind: Pod, metadata: {name: front, namespace: web}, spec: {serviceAccountName: front}}\n"
 	var all []commandCase
 	for name, edit := range map[string][2]string{
 		"port at the Service":           {policy(cartTargetRef + deniesDelete), policy(cartTargetRef + withPort)},
@@ -214,6 +217,7 @@ func TestDiffOfCompleteMeshIsDefinite(t *testing.T) {
 	runCommandCases(t, append(all,
 		commandCase{"opening at a moved Service", editedFiles(moved, policy(cartTargetRef+deniesDelete), ""), diffOldAndNew, exitError, cartIsMasked},
 		commandCase{"closing at a moved Service", editedFiles(moved, "", policy(cartTargetRef+deniesDelete)), diffOldAndNew, exitError, cartIsMasked},
+		commandCase{"closing for an unlabeled client", editedFiles(unlabeledClient, "", policy(cartTargetRef+deniesDelete)), diffOldAndNew, exitError, cartIsMasked},
 		commandCase{"default deny is removed", editedFiles(complete, policy(waypointTargetRef), ""), diffOldAndNew, exitError, "Gateway/shop/waypoint"},
 	))
 }
