@@ -14,16 +14,15 @@ import (
 // IsCredentialName reports whether a parameter, header or setting with this name
 // usually holds a credential.
 func IsCredentialName(name string) bool {
+	// A client can send thousands of names this short. The shortest credential is "pw".
+	if len(name) <= len("pw") {
+		return strings.EqualFold(name, "pw")
+	}
 	name = strings.TrimRight(name, "[]_0123456789") // as in user[api_key], key[] and key_2
 	lastWord := name[lastWordIndex(name):]
 	name = strings.ToLower(name)
-	for _, word := range [...]string{
-		"token", "secret", "passw", "passphrase", "signature", "credential", "authorization", "session", "cookie",
-		"assertion",
-	} {
-		if strings.Contains(name, word) {
-			return true
-		}
+	if hasSecretWord(name) || containsAny(name, "session", "cookie") {
+		return true
 	}
 	switch strings.ToLower(lastWord) {
 	case "auth", "bearer", "hmac", "jwt", "otp", "pass", "pw", "pwd", "sid", "sig", "ticket", "verifier":
@@ -54,19 +53,41 @@ func lastWordIndex(name string) int {
 	return 0
 }
 
-var (
-	// ambiguousNamePattern matches the names of credentials that also name ordinary
-	// values, unless they match keyOfClientPattern or secretWordPattern.
-	ambiguousNamePattern = lazyregexp.New(`(?i)\w\w[-_.]?key$|^code$|cookie|session[-_.][a-z]{3}`)
-	keyOfClientPattern   = lazyregexp.New(`(?i:api|access|app|auth|admin|client|crypt|hmac|licen[cs]e|master|private|` +
-		`shared|sign|subscription|session.?key)|_HEADER`)
-)
-
 // isAmbiguousName reports whether a name that [IsCredentialName] accepts often holds an
 // ordinary value instead, as region_key does. The value or its place must then decide.
 func isAmbiguousName(name string) bool {
-	return ambiguousNamePattern().MatchString(name) &&
-		!keyOfClientPattern().MatchString(name) && !secretWordPattern().MatchString(name)
+	lower := strings.ToLower(name)
+	kindOfKey, isKey := strings.CutSuffix(lower, "key")
+	isSpecificKey := isKey && len(strings.TrimRight(kindOfKey, "-.")) >= 2
+	mayBeOrdinary := isSpecificKey || lower == "code" || strings.Contains(lower, "cookie") || isAboutSession(lower)
+	isKeyOfClient := strings.Contains(name, "_HEADER") || containsAny(lower,
+		"api", "access", "app", "auth", "admin", "client", "crypt", "hmac", "licence", "license", "master", "private",
+		"shared", "sign", "subscription", "sessionkey", "session_key", "session-key", "session.key")
+	return mayBeOrdinary && !isKeyOfClient && !hasSecretWord(lower)
+}
+
+// isAboutSession reports whether a lowercase name is that of a property of sessions, such
+// as session_timeout, and not that of a session or its ID.
+func isAboutSession(name string) bool {
+	_, rest, found := strings.Cut(name, "session")
+	if !found || len(rest) < len("_ttl") || !strings.Contains("-_.", rest[:1]) {
+		return false
+	}
+	return strings.Trim(rest[1:len("_ttl")], "abcdefghijklmnopqrstuvwxyz") == ""
+}
+
+// hasSecretWord reports whether a lowercase name or value calls itself a secret.
+func hasSecretWord(text string) bool {
+	return containsAny(text, "token", "secret", "passw", "passphrase", "signature", "credential", "authorization", "assertion")
+}
+
+func containsAny(text string, words ...string) bool {
+	for _, word := range words {
+		if len(word) <= len(text) && strings.Contains(text, word) {
+			return true
+		}
+	}
+	return false
 }
 
 // MaskCredentials returns a path or URL with a [Placeholder] for each JWT, and for
@@ -98,6 +119,10 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 			terminators = "&/;?"
 			terminatorsOrName = "&/;?="
 		}
+		hasValue := rest != "" && strings.IndexByte(terminators, rest[0]) < 0
+		if !hasValue {
+			continue
+		}
 		isCredential := endsWithCredentialName(text, isInPath, tokenParams)
 		if !isCredential && decodeValues {
 			// Stopping at the next "=" keeps the cost linear.
@@ -107,9 +132,6 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 			continue
 		}
 		value := before(rest, terminators)
-		if value == "" {
-			continue
-		}
 		masked.WriteString(target[copied:at])
 		if isInPath {
 			masked.WriteString(ReplaceText(value, Placeholder))
@@ -125,10 +147,10 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 // endsWithCredentialName reports whether text, the part of a URL before an equals sign,
 // ends with the name of a credential.
 func endsWithCredentialName(text string, isInPath bool, tokenParams []string) bool {
-	const separators = "/?&;#"
+	const delimiters = "/?&;#"
 	// Decoding may reveal the separators of a nested URL.
-	text = pathnorm.Decode(text[max(strings.LastIndexAny(text, separators), 0):])
-	separator := strings.LastIndexAny(text, separators)
+	text = pathnorm.Decode(text[max(strings.LastIndexAny(text, delimiters), 0):])
+	separator := strings.LastIndexAny(text, delimiters)
 	name := text[separator+1:]
 	isInSegment := isInPath && separator >= 0 && text[separator] == '/'
 	isNextKeyOfSegment := isInPath && separator < 0 && strings.Contains(name, ",")
@@ -175,13 +197,12 @@ func maskEncodedQuery(target string, tokenParams []string) string {
 	return path[:end] + ReplaceText(path[end:], Placeholder) + target[len(path):]
 }
 
-// separatorPattern matches what some backend takes for the end of a path's segment,
-// even if it is encoded; see [pathnorm.Readings].
-var separatorPattern = lazyregexp.New(`[/;\\]|%(?:25)?(?i:2f|3b|5c|3f|23)`)
-
 // HasSeparator reports whether a backend may split part, a part of a path.
 func HasSeparator(part string) bool {
-	return strings.ContainsAny(part, `/;\%`) && separatorPattern().MatchString(part)
+	for range pathSeparators(part) {
+		return true
+	}
+	return false
 }
 
 // ReplaceText returns part, a part of a path, with replacement for each text between its
@@ -197,10 +218,10 @@ func ReplaceText(part, replacement string) string {
 		}
 	}
 	at := 0
-	for _, separator := range separatorPattern().FindAllStringIndex(part, -1) {
-		writeText(part[at:separator[0]])
-		b.WriteString(part[separator[0]:separator[1]])
-		at = separator[1]
+	for start, end := range pathSeparators(part) {
+		writeText(part[at:start])
+		b.WriteString(part[start:end])
+		at = end
 	}
 	writeText(part[at:])
 	return b.String()
@@ -217,23 +238,29 @@ func before(s, terminators string) string {
 // JWTPrefix starts every JWT. It is the base64 encoding of `{"` and a letter.
 const JWTPrefix = "eyJ"
 
-// jwtPattern requires a JWT's dots, because a page cursor is often JSON in base64.
-var jwtPattern = lazyregexp.New(JWTPrefix + `[\w-]{8,}(?:=|%3[Dd])*(?:(?:\.|%2[Ee])[\w-]*(?:=|%3[Dd])*){2,}`)
-
 // MaskJWTs returns text with a [Placeholder] for each JWT. Use it for a value that is
 // otherwise kept, such as a request ID.
 func MaskJWTs(text string) string {
-	if !strings.Contains(text, JWTPrefix) {
-		return text
+	var masked strings.Builder
+	for {
+		start, end := findJWT(text)
+		if start < 0 {
+			return masked.String() + text
+		}
+		masked.WriteString(text[:start])
+		masked.WriteString(Placeholder)
+		text = text[end:]
 	}
-	return jwtPattern().ReplaceAllLiteralString(text, Placeholder)
 }
 
 var userInfoPattern = lazyregexp.New(`://[^/?#"]*@`)
 
 // namesCredential reports whether text, such as a JSON object, sets a credential by name.
 func namesCredential(text string) bool {
-	return slices.ContainsFunc(namePattern().FindAllStringSubmatch(text, -1), func(match []string) bool {
-		return IsCredentialSetting(match[1])
-	})
+	for a := range assignments(text) {
+		if IsCredentialSetting(a.name) {
+			return true
+		}
+	}
+	return false
 }

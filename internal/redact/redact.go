@@ -5,11 +5,7 @@
 // credentials that this package can recognize.
 package redact
 
-import (
-	"strings"
-
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
-)
+import "strings"
 
 // Placeholder stands for a value that was removed.
 const Placeholder = "(redacted)"
@@ -69,22 +65,6 @@ func queryMark(path string) (start, end int) {
 		return start, start + 1
 	}
 	return -1, -1
-}
-
-// encodedQueryPattern needs an equals sign, because a name such as What%3F has no query.
-var encodedQueryPattern = lazyregexp.New(`(?i)(%(?:25)*(?:3f|23)).*?(?:=|%(?:25)*3d)`)
-
-// encodedQueryMark is like queryMark, but finds only an encoded mark. Clients that encode
-// a whole URL as a path send it.
-func encodedQueryMark(path string) (start, end int) {
-	if !strings.Contains(path, "%3") && !strings.Contains(path, "%23") && !strings.Contains(path, "%25") {
-		return -1, -1
-	}
-	match := encodedQueryPattern().FindStringSubmatchIndex(path)
-	if match == nil {
-		return -1, -1
-	}
-	return match[2], match[3]
 }
 
 func replaceParameters(path, replacement string) string {

@@ -18,8 +18,6 @@ var (
 	// passwordPattern matches USER:PASSWORD@HOST, but not IMAGE:TAG@sha256:DIGEST.
 	passwordPattern = lazyregexp.New(`:[^\s@]+@(?:[^s]|s[^h]|sh[^a]|sha[^25])`)
 	schemePattern   = lazyregexp.New(`(?i)^(?:basic|bearer)(?: (\S*))?$`)
-	// namePattern matches the names in JSON, YAML and lists of NAME=VALUE.
-	namePattern = lazyregexp.New(`([\w.-]+)(?:\\?["']\s*:|:\s|=)`)
 	// operatorPattern matches the parts of a format string or a substitution that
 	// copy a value from the request, such as %REQ(:path)% and \1.
 	operatorPattern = lazyregexp.New(`%[A-Z][A-Z0-9_]{2,}(?:\(.*?\))?(?::\d+)?%|\\\d`)
@@ -73,7 +71,7 @@ func RegexHoldsCredential(name, expr string) bool {
 // any name, such as a header for a collector. It returns false only for a value that
 // is plainly something else: a label, an address, a tenant or a part of the request.
 func MayHoldCredential(name, value string) bool {
-	if HoldsCredential(name, value) || secretWordPattern().MatchString(operatorPattern().ReplaceAllString(value, "")) {
+	if HoldsCredential(name, value) || hasSecretWord(strings.ToLower(operatorPattern().ReplaceAllString(value, ""))) {
 		return true
 	}
 	lowercase := strings.ToLower(name)
@@ -109,12 +107,12 @@ func hasOwnText(value string) bool {
 // setsCredential reports whether text, such as a JSON object or a log format, gives a
 // name a value that makes it a credential.
 func setsCredential(text string) bool {
-	matches := namePattern().FindAllStringSubmatchIndex(text, -1)
+	matches := slices.Collect(assignments(text))
 	for i, match := range matches {
-		name := text[match[2]:match[3]]
-		rest := text[match[1]:]
+		name := match.name
+		rest := text[match.end:]
 		if i+1 < len(matches) { // stopping at the next name keeps the cost linear
-			rest = text[match[1]:matches[i+1][0]]
+			rest = text[match.end:matches[i+1].start]
 		}
 		value := strings.Trim(rest, " \t\r\n\\\"'&,;?}")
 		if strings.HasPrefix(value, copied) { // the text after a copied value is not a part of it
@@ -162,14 +160,12 @@ var (
 	// addressPattern matches a URL, a path or a host name that consists of words.
 	addressPattern = lazyregexp.New(`^(?:https?://|/|\x00|(?:` + addressWord + `[-.])*` + addressWord + `\.[a-z]+\b)` +
 		`[-_.:/\x00]*(?:` + addressWord + `[-_.:/\x00]+)*` + addressWord + `?$`)
-	// secretWordPattern matches the words by which a name or a value calls itself a secret.
-	secretWordPattern = lazyregexp.New(`(?i)token|secret|passw|passphrase|signature|credential|authorization|assertion`)
 )
 
 // isPlain reports whether text consists of labels and addresses, which a person wrote
 // to be read. A generated credential has none of their forms.
 func isPlain(text string) bool {
-	if secretWordPattern().MatchString(text) {
+	if hasSecretWord(strings.ToLower(text)) {
 		return false
 	}
 	return !slices.ContainsFunc(strings.Fields(text), func(field string) bool {
