@@ -319,7 +319,8 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 		}
 		return indexes
 	}
-	for _, scope := range s.ProxyScopes(t) {
+	var buffer [16]AttachmentScope // enough for a pod with six labels
+	for _, scope := range appendProxyScopes(buffer[:0], t) {
 		indexes = append(indexes, s.PolicyIndexesInScope(scope)...)
 	}
 	slices.Sort(indexes)
@@ -350,8 +351,9 @@ func (s *Set) PolicyIndexesInScope(scope AttachmentScope) []int {
 // the proxy t. Each key is a possible policy target, such as one of the proxy's
 // Services, its Gateway, or the pods with one of its labels. Pass each key to
 // [Set.PolicyIndexesInScope] to get the policies.
-func (s *Set) ProxyScopes(t *istio.Target) []AttachmentScope {
-	out := make([]AttachmentScope, 0, 8) // enough for a pod with three labels
+func (s *Set) ProxyScopes(t *istio.Target) []AttachmentScope { return appendProxyScopes(nil, t) }
+
+func appendProxyScopes(out []AttachmentScope, t *istio.Target) []AttachmentScope {
 	for _, o := range t.Objects {
 		out = append(out, AttachmentScope{Object: o})
 	}

@@ -166,7 +166,7 @@ func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 // configures each proxy with the mesh's extension providers, which CUSTOM
 // policies need.
 func (f *pathFinder) addSequence(w ProxySequence) {
-	g := f.when()
+	g := *f // collects the unknowns of this path
 	w.Proxies = slices.Clone(w.Proxies)
 	for i := range w.Proxies {
 		p := &w.Proxies[i]
