@@ -137,7 +137,8 @@ func (s *Set) WaypointRuntime(waypoint istio.Object) query.Waypoint {
 	switch {
 	case len(pods) > 0:
 		w.Implementation = implementationOf(pods[0].image)
-		if slices.ContainsFunc(pods, func(p podSettings) bool { return implementationOf(p.image) != w.Implementation }) {
+		runsOther := func(p podSettings) bool { return implementationOf(p.image) != w.Implementation }
+		if slices.ContainsFunc(pods, runsOther) {
 			w.Implementation = ""
 		}
 		trusted = cmp.Or(trusted, pods[0].trustedGateways)

@@ -64,7 +64,8 @@ func DestinationPolicyFingerprint(
 	same = old.fingerprint == current.fingerprint && !current.seesAccountChanges(&o) &&
 		!slices.ContainsFunc(current.enforcedPolicies, isChanged)
 	both := joinFingerprints([]fingerprint{old.fingerprint, current.fingerprint})
-	digest := sha256.Sum256([]byte(both.proxies + both.policies + strconv.FormatBool(o.TryReadings && current.mayRunGowaypoint())))
+	triesReadings := o.TryReadings && current.mayRunGowaypoint()
+	digest := sha256.Sum256([]byte(both.proxies + both.policies + strconv.FormatBool(triesReadings)))
 	return hex.EncodeToString(digest[:]), same, nil
 }
 

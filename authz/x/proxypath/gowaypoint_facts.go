@@ -49,7 +49,9 @@ func mayRunGowaypoint(w *query.Waypoint, p query.Prediction) bool {
 
 // addGowaypointFacts adds the facts that q lacks at the waypoint w, whose policies have the
 // given constraints.
-func (facts *MissingFacts) addGowaypointFacts(w *query.Waypoint, tested []dnf.Constraint, q *query.Query, knowsRole bool) {
+func (facts *MissingFacts) addGowaypointFacts(
+	w *query.Waypoint, tested []dnf.Constraint, q *query.Query, knowsRole bool,
+) {
 	if !mayRunGowaypoint(w, q.Prediction) {
 		return
 	}
@@ -61,8 +63,8 @@ func (facts *MissingFacts) addGowaypointFacts(w *query.Waypoint, tested []dnf.Co
 	if !w.RunsGowaypoint(q.Prediction) {
 		choose(WaypointProxy, string(query.Envoy), string(query.Gowaypoint))
 	}
-	testsRemoteIP := slices.ContainsFunc(tested, func(c dnf.Constraint) bool { return c.Attribute.Kind == dnf.RemoteIP })
-	if !knowsRole && testsRemoteIP && w.TrustedGateways == nil {
+	isRemoteIP := func(c dnf.Constraint) bool { return c.Attribute.Kind == dnf.RemoteIP }
+	if !knowsRole && slices.ContainsFunc(tested, isRemoteIP) && w.TrustedGateways == nil {
 		choose(ClientRole, gatewayRole, applicationRole)
 	}
 }

@@ -80,8 +80,10 @@ func (e *Evaluator) FindMissingFacts(a *AuthzResultsByPath, q *query.Query, clie
 	if q.Host == "" && !a.IsPlainTCP {
 		facts.add(Host, witness.Hosts(all))
 	}
-	if values := sourceAddresses(direct, peerIsRemote || isDistrusted, clientAddresses); !q.SourceIP.IsValid() && values != nil {
-		facts = append(facts, MissingFact{Fact: ClientAddress, Values: values, areReal: len(clientAddresses) > 0})
+	if !q.SourceIP.IsValid() {
+		if values := sourceAddresses(direct, peerIsRemote || isDistrusted, clientAddresses); values != nil {
+			facts = append(facts, MissingFact{Fact: ClientAddress, Values: values, areReal: len(clientAddresses) > 0})
+		}
 	}
 	if !q.DestinationIP.IsValid() {
 		facts.add(DestinationAddress, formatAddresses(e.dialedAddresses(a, atWaypoint)))

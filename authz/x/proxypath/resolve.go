@@ -108,7 +108,9 @@ func (e *Evaluator) Resolve(o Options, q query.Query, clientAddresses []netip.Ad
 
 // ResolveAt is like [Evaluator.Resolve] for a single proxy that sees the client, knows the
 // port, and enforces policies. w describes it, and decide evaluates a request there.
-func (e *Evaluator) ResolveAt(w *query.Waypoint, policies []istio.Policy, q query.Query, decide Decider) (Resolution, error) {
+func (e *Evaluator) ResolveAt(
+	w *query.Waypoint, policies []istio.Policy, q query.Query, decide Decider,
+) (Resolution, error) {
 	tested := constraintsOf(policies)
 	q.Prediction = query.EnvoyUnlessShown
 	q, knowsRole := e.withClientRole(Options{}, q)

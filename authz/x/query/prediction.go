@@ -94,7 +94,8 @@ func (w *Waypoint) Distrusts(q *Query) bool {
 	return name == "" || !slices.ContainsFunc(w.TrustedGateways, func(pattern string) bool {
 		prefix, isPrefix := strings.CutSuffix(pattern, "*")
 		suffix, isSuffix := strings.CutPrefix(pattern, "*")
-		return pattern == name || (isPrefix && strings.HasPrefix(name, prefix)) || (isSuffix && strings.HasSuffix(name, suffix))
+		return pattern == name || (isPrefix && strings.HasPrefix(name, prefix)) ||
+			(isSuffix && strings.HasSuffix(name, suffix))
 	})
 }
 

@@ -208,6 +208,7 @@ func TestDiffTriesNamedValuesOnGowaypoint(t *testing.T) {
 		return allowRulesYAML("a", cartTargetRef, "{to: [{operation: {paths: ["+paths+"]}}]}")
 	}
 	clients := allowRulesYAML("clients", cartTargetRef, frontRule)
+	ours, envoy := meshWithWaypoint(waypointWithImage(gowaypointImage)), meshWithWaypoint(waypointWithImage(""))
 	var all []commandCase
 	for _, c := range []struct{ name, before, after, want string }{
 		{"exempted path", clients + deny("paths: [/api/]"), clients + deny("paths: [/api/], notPaths: [/api]"), opens},
@@ -223,9 +224,9 @@ func TestDiffTriesNamedValuesOnGowaypoint(t *testing.T) {
 			code = exitOK
 		}
 		all = append(all,
-			commandCase{c.name, editedFiles(meshWithWaypoint(waypointWithImage(gowaypointImage)), c.before, c.after), diffOldAndNew, code, c.want},
+			commandCase{c.name, editedFiles(ours, c.before, c.after), diffOldAndNew, code, c.want},
 			commandCase{c.name + " with only policies", editedFiles("", c.before, c.after), diffOldAndNew, code, c.want},
-			commandCase{c.name + " on Envoy", editedFiles(meshWithWaypoint(waypointWithImage("")), c.before, c.after), diffOldAndNew, exitOK, plainProof})
+			commandCase{c.name + " on Envoy", editedFiles(envoy, c.before, c.after), diffOldAndNew, exitOK, plainProof})
 	}
 	runCommandCases(t, all)
 }
