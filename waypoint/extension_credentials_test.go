@@ -105,7 +105,7 @@ func goFailures(all map[string]extensionFailure) {
 	for _, name := range []string{"X-Echo", http.TrailerPrefix + "X-Echo"} {
 		const want = "set an invalid x-echo"
 		middleware("invalid "+name, want, func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			w.Header().Set(name, r.Header.Get("X-Secret")+"\n")
+			w.Header().Set(name, r.Header.Get("X-Secret")+"\nx")
 			next.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
 		})
 	}

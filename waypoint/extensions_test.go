@@ -328,3 +328,39 @@ func TestRequestDeniedByWasmBodyCheckNeverReachesUpstream(t *testing.T) {
 		t.Errorf("upstream requests = %d, want 1", got)
 	}
 }
+
+func TestLineBreakAfterResponseHeaderIsTrimmed(t *testing.T) {
+	t.Parallel()
+	const value = "1.2\r\n"
+	hooks := func(h extend.Hooks) extend.Extension {
+		return extend.Filter("version", func(struct{}) extend.Hooks { return h })
+	}
+	for name, e := range map[string]extend.Extension{
+		"response hook": hooks(extend.Hooks{Response: func(_ *extend.Request, r *extend.Response) { r.SetHeader("x-version", value) }}),
+		"reply": hooks(extend.Hooks{Request: func(*extend.Request) *extend.Reply {
+			return &extend.Reply{Status: http.StatusOK, Header: http.Header{"X-Version": {value}}}
+		}}),
+		"middleware": newMiddlewareExtension("version", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("X-Version", value)
+			next.ServeHTTP(w, r)
+		}),
+		"wrapped writer": newMiddlewareExtension("version", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("X-Version", value)
+			next.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+		}),
+		"middleware's own response": newMiddlewareExtension("version", func(_ http.Handler, w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("X-Version", value)
+		}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			m, _ := startWithExtension(t, e, "")
+			request := testutil.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://helloworld/hello", nil))
+			response, err := m.newHBONEClient("sleep").http1Client(httpServiceAddr).Do(request)
+			testutil.NoError(t, err)
+			defer func() { _ = response.Body.Close() }()
+			if got := response.Header.Get("X-Version"); response.StatusCode != http.StatusOK || got != "1.2" {
+				t.Errorf("got status %d and the header %q, want 200 and 1.2", response.StatusCode, got)
+			}
+		})
+	}
+}

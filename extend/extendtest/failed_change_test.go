@@ -92,7 +92,8 @@ func TestInvalidResponseHeaderFailsRequest(t *testing.T) {
 		header http.Header
 		want   int
 	}{
-		{http.Header{"Cache-Control": {"no-store\n"}}, http.StatusInternalServerError},
+		{http.Header{"Cache-Control": {"no-store\nx: y"}}, http.StatusInternalServerError},
+		{http.Header{"Cache-Control": {"no-store\n"}}, http.StatusOK},
 		{http.Header{"Cache Control": {"no-store"}}, http.StatusInternalServerError},
 		{http.Header{"": {"no-store"}}, http.StatusInternalServerError},
 		{http.Header{"Cache-Control": {"no-store"}, "X-Name": {"Zoë\t", ""}, "Date": nil}, http.StatusOK},

@@ -13,7 +13,8 @@ import (
 
 // A headerView gives an extension access to the headers of a request or response.
 type headerView struct {
-	head *message.Head
+	head       *message.Head
+	isResponse bool
 	// ofMiddleware is true if the middleware's http.Request replaces the headers
 	// and the host, and would so undo a change.
 	ofMiddleware bool
@@ -37,6 +38,9 @@ func (v *headerView) DelHeader(name string) {
 }
 
 func (v *headerView) set(name, value string, add bool) {
+	if v.isResponse {
+		value = trimResponseValue(value)
+	}
 	if v.canChange(name) && !setHeader(v.head, name, value, add) {
 		v.failedChange = cmp.Or(v.failedChange, invalidChange(name))
 	}

@@ -231,7 +231,7 @@ func (c *call) applyResponseChanges(h *message.Head) bool {
 	}
 	h.Status = c.status
 	length := c.header.Get("Content-Length")
-	if name := c.middleware.nameCache.syncHeaders(&h.Fields, c.headerWithoutTrailers()); name != "" {
+	if name := c.middleware.nameCache.syncHeaders(&h.Fields, trimResponseValues(c.headerWithoutTrailers())); name != "" {
 		c.recordInvalidHeader(name)
 		return false
 	}
@@ -374,7 +374,7 @@ func (b *middlewareResponseBody) finish() error {
 	if b.trailer != nil {
 		return io.EOF
 	}
-	for key, values := range c.trailers() {
+	for key, values := range trimResponseValues(c.trailers()) {
 		if b.trailer == nil {
 			b.trailer = &header.Fields{}
 		}
