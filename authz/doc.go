@@ -45,8 +45,9 @@
 // Once configured, a [PolicySet], a [Chain] and all returned values are safe
 // for concurrent use. Decide retains no part of the Request, and calls its
 // interfaces on the calling goroutine. It allocates only reusable buffers for
-// multi-valued attributes, once for the rules of [PolicySet.UseTCPRules], and
-// as [Chain.UseTrustDomain] describes.
+// multi-valued attributes, and once for the rules of a TCP connection. It also
+// allocates for an ambiguous path, for RequestAuthentications, and for a short
+// identity such as "shop/web" if the trust domain is not cluster.local.
 //
 // Decisions equal Envoy's, except where Envoy would let an ambiguous request
 // pass. [Clause] lists these differences.

@@ -23,7 +23,7 @@ type Explanation struct {
 	// tested.
 	Values []Value `json:"values"`
 
-	missing Facts // that may have caused a denial; only after [Chain.UseMesh]
+	missing Facts // that may have caused a denial; only if the set requires facts
 }
 
 // A Value holds the name of one request attribute and the value that policies
@@ -87,7 +87,7 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	defer e.releaseHeaders()
 	firstMatchIndex := s.firstMatch(&e)
 	x := Explanation{Decision: *e.decision(firstMatchIndex), Nearest: -1}
-	if s.mesh != nil && !x.Decision.Allowed {
+	if s.config().RequiresFacts && !x.Decision.Allowed {
 		x.missing = e.unknownFactsAt(firstMatchIndex)
 	}
 	ranked := e.rankPolicies(len(s.policies))
@@ -129,7 +129,7 @@ func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	return PolicyExplanation{
 		Policy:   p.name,
 		Source:   p.onMatch.Source,
-		Position: e.policySet.positions[p.onMatch.Source],
+		Position: e.policySet.positionOf(p.onMatch.Source),
 		Action:   p.onMatch.Action,
 		Matched:  true,
 		Reasons:  e.explainClauseResult(And{p.permissions, p.principals}, p.ambiguityMode, true),
@@ -141,7 +141,7 @@ func (e *requestEvaluator) explainMismatch(p *compiledPolicy) PolicyExplanation 
 	return PolicyExplanation{
 		Policy:   p.name,
 		Source:   p.onMatch.Source,
-		Position: e.policySet.positions[p.onMatch.Source],
+		Position: e.policySet.positionOf(p.onMatch.Source),
 		Action:   p.onMatch.Action,
 		Reasons:  e.mismatchReasons(And{p.permissions, p.principals}, p.ambiguityMode, true),
 	}

@@ -49,6 +49,9 @@ func (x ChainExplanation) String() string {
 }
 
 func (x *ChainExplanation) decisionReason() string {
+	if token := x.Verdict.Token; token != nil {
+		return token.Reason
+	}
 	reason := "no ALLOW or DENY policy applies"
 	hasMatch := false
 	for _, s := range x.Stages {

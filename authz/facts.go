@@ -20,7 +20,7 @@ const (
 	FactPath
 	FactHeaders
 	FactIdentity
-	// FactTrustDomain is unknown for a client outside [Mesh].TrustDomains.
+	// FactTrustDomain is unknown for a client outside the trust domains of the mesh.
 	FactTrustDomain
 	FactClaims
 	FactSourceIP
@@ -50,7 +50,7 @@ func (f Facts) advice() string {
 		FactPath:        "the path is unknown: set Request.Path",
 		FactHeaders:     "the headers are unknown: call Request.SetHeaders, with nil if there are none",
 		FactIdentity:    "the client's identity is unknown: call Request.SetIdentity",
-		FactTrustDomain: "the client's trust domain is unknown: name it in policyfile.Options.MeshConfig",
+		FactTrustDomain: "the client's trust domain is unknown: if it is yours, set policyfile.Options.TrustDomain",
 		FactClaims:      "the claims are unknown: call Request.SetClaims, with nil if there is no token",
 		FactSourceIP:    "the client's address is unknown: set Request.SourceIP",
 		FactRemoteIP:    "the original client's address is unknown: set Request.RemoteIP",
@@ -58,36 +58,6 @@ func (f Facts) advice() string {
 		FactServiceIP:   "the Service's address is unknown: set Request.Destination",
 		FactPodAddress:  "the pod's address or port is unknown: set Request.PodDestination",
 	}[f]
-}
-
-// A Mesh describes what a proxy does to a request before it evaluates policies.
-type Mesh struct {
-	// TrustDomains lists the trust domains whose certificates a proxy accepts. A name may
-	// start or end with "*". The identity of any other client is unknown.
-	TrustDomains []string
-	// ClaimHeaders lists, in lowercase, the headers that a proxy fills from a token.
-	// Policies see the result of HeaderFromClaims instead of the client's value.
-	ClaimHeaders []string
-	// HeaderFromClaims returns the value of one of ClaimHeaders, and whether the header is
-	// present. It must be safe for concurrent use.
-	HeaderFromClaims func(name string, claims map[string]any) (string, bool)
-}
-
-// UseMesh prepares the chain for a program that has no proxy in front of it. The method,
-// scheme, host, path, headers, identity and claims are then unknown unless a [Request] sets
-// them. Without UseMesh, they are absent, as in a request that a proxy has parsed.
-//
-// Call UseMesh before the chain is first used. Chains from package policyfile already have
-// this setting.
-func (c Chain) UseMesh(m Mesh) {
-	c.eachSet(func(s *PolicySet) { s.mesh = &m })
-}
-
-// UseAtPod declares that the chain's policies are those of a pod, which test
-// [Request].PodDestination. Call it before the chain is first used. Chains from packages
-// policyfile and istio already have this setting where it applies.
-func (c Chain) UseAtPod() {
-	c.eachSet(func(s *PolicySet) { s.isAtPod = true })
 }
 
 // Facts returns the facts that the policies of s test. A nil set tests none.
@@ -100,10 +70,10 @@ func (s *PolicySet) Facts() Facts {
 
 // adjustFacts returns the result of factsOf with the settings of s.
 func (s *PolicySet) adjustFacts(f Facts) Facts {
-	if destination := FactServicePort | FactServiceIP; s.isAtPod && f&destination != 0 {
+	if destination := FactServicePort | FactServiceIP; s.config().IsAtPod && f&destination != 0 {
 		f = f&^destination | FactPodAddress
 	}
-	if s.mesh != nil && f&FactHeaders != 0 && slices.ContainsFunc(s.mesh.ClaimHeaders, s.testsHeader) {
+	if mesh := s.config().Mesh; mesh != nil && f&FactHeaders != 0 && slices.ContainsFunc(mesh.ClaimHeaders, s.testsHeader) {
 		f |= FactClaims
 	}
 	return f
@@ -197,12 +167,12 @@ func (e *requestEvaluator) unknownFactsAt(position int) (unknown Facts) {
 // isUnknown reports whether the request lacks a single fact.
 func (e *requestEvaluator) isUnknown(fact Facts) bool {
 	r := e.request
-	needsHTTPFacts := r.HTTP && e.policySet.mesh != nil
+	needsHTTPFacts := r.HTTP && e.policySet.config().RequiresFacts
 	switch fact {
 	case FactMethod:
 		return needsHTTPFacts && r.Method == ""
 	case FactScheme:
-		return needsHTTPFacts && r.Scheme == ""
+		return needsHTTPFacts && r.Scheme == "" && r.Method != "CONNECT"
 	case FactHost:
 		return needsHTTPFacts && r.Authority == ""
 	case FactPath:
@@ -232,40 +202,32 @@ func (e *requestEvaluator) isUnknown(fact Facts) bool {
 
 func (e *requestEvaluator) lacksPath() bool {
 	r := e.request
-	return e.policySet.mesh != nil && r.HTTP && r.Path == "" && r.Method != "CONNECT"
+	return e.policySet.config().RequiresFacts && r.HTTP && r.Path == "" && r.Method != "CONNECT"
 }
 
 // isUnknownHeader reports whether the value of the named header or pseudo-header is unknown.
 func (e *requestEvaluator) isUnknownHeader(name string) bool {
-	mesh := e.policySet.mesh
-	if mesh == nil {
-		return false
-	}
-	if slices.Contains(mesh.ClaimHeaders, name) {
+	if e.isClaimHeader(name) {
 		return e.isUnknown(FactClaims)
 	}
 	return e.isUnknown(factOfHeader(name))
 }
 
-// claimHeader returns the value that a proxy gives one of [Mesh].ClaimHeaders.
-func (e *requestEvaluator) claimHeader(name string) (string, bool) {
-	claims := e.lookupMetadata(&MetadataIs{Filter: jwtFilter, Path: []string{jwtPayloadKey}}).GetStructValue()
-	if claims == nil {
-		return "", false
-	}
-	return e.policySet.mesh.HeaderFromClaims(name, claims.AsMap())
-}
-
 // checkIdentity hides the client's identity if the request has none, or one that a proxy of
 // the mesh would not accept.
 func (e *requestEvaluator) checkIdentity() {
+	mesh := e.policySet.config().Mesh
+	if mesh == nil { // A proxy always has filter state, even for a client without an identity.
+		e.hidesIdentity = e.request.FilterState == nil && e.request.Peer == nil
+		return
+	}
 	identity, ok := e.filterState(PeerPrincipal)
 	if !ok {
 		e.hidesIdentity = e.request.Peer == nil
 		return
 	}
 	domain, _, _ := strings.Cut(strings.TrimPrefix(identity, istioname.Scheme), "/")
-	for _, known := range e.policySet.mesh.TrustDomains {
+	for _, known := range mesh.TrustDomains {
 		if known == domain || matchesDomainPattern(known, domain) {
 			return
 		}

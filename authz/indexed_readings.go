@@ -72,7 +72,7 @@ func (c *attributeCache) addPathReadings(v *requestAttributeValues, e *requestEv
 
 func (c *attributeCache) collectPathReadings(v *requestAttributeValues, e *requestEvaluator, query string) {
 	p := &e.normalizedPath
-	p.loadReadings(e.request)
+	p.loadReadings(e)
 	isOnlyPath := v.firstValue == p.comparable
 	if p.spelling == pathnorm.Plain && isOnlyPath {
 		v.noneOneOrMany = singleValue

@@ -7,7 +7,7 @@ import (
 
 // Rules returns the policies of s in evaluation order, for tools that analyze
 // them. If http is false, they are the policies for a TCP connection; see
-// [PolicySet.UseTCPRules]. A nil set has no rules.
+// [Request].HTTP. A nil set has no rules.
 //
 // The clauses have the meaning that s gives them, but not always the form that
 // they were compiled from. For example, a host pattern that denies ignores case.

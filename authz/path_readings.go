@@ -81,26 +81,28 @@ func (rs *pathReadings) allForms() []string {
 	return rs.forms
 }
 
-// loadReadings fills the fields of p for the readings of r. The path must be known.
-func (p *normalizedRequestPath) loadReadings(r *Request) {
+// loadReadings fills the fields of p for the readings of the request of e. The path
+// must be known.
+func (p *normalizedRequestPath) loadReadings(e *requestEvaluator) {
 	if p.spelling != 0 {
 		return
 	}
+	r := e.request
 	source := readingSource{path: p.path, sent: p.path, rewrite: r.Rewrite}
 	if r.IgnorePathParameters {
 		source.sent, _, _ = strings.Cut(p.pathWithQuery, "?")
 	}
 	p.spelling = pathnorm.SpellingOf(source.sent)
 	p.comparable = p.path
-	mayHaveReadings := p.spelling == pathnorm.Complex || len(r.OtherPaths) > 0 || source.splitsSegment()
-	if !mayHaveReadings || !r.CheckReadings {
+	mayHaveReadings := p.spelling == pathnorm.Complex || source.splitsSegment()
+	if !mayHaveReadings || !e.checksReadings() {
 		return
 	}
 	p.spelling = pathnorm.Complex
-	if cache := r.ReadingCache; cache != nil && len(r.OtherPaths) == 0 {
+	if cache := r.ReadingCache; cache != nil {
 		p.readings = cache.get(source)
 	} else {
-		p.readings = source.build(r.OtherPaths)
+		p.readings = source.build()
 	}
 	if p.readings != nil {
 		p.comparable = p.readings.comparable
@@ -110,22 +112,17 @@ func (p *normalizedRequestPath) loadReadings(r *Request) {
 func (c *ReadingCache) get(source readingSource) *pathReadings {
 	if c.source != source {
 		c.source = source
-		c.readings = source.build(nil)
+		c.readings = source.build()
 	}
 	return c.readings
 }
 
-// build returns the readings of s, and of otherPaths. It returns nil if there are
+// build returns the readings of s. It returns nil if there are
 // none, and if a clause can cheaply test the path in any spelling by itself.
-func (s readingSource) build(otherPaths []string) *pathReadings {
+func (s readingSource) build() *pathReadings {
 	list, ok := appendReadings(nil, s.sent)
 	if ok && s.rewrite != (PrefixRewrite{}) {
 		list, ok = s.appendRewritten(list)
-	}
-	for _, other := range otherPaths {
-		if ok {
-			list, ok = appendOtherPath(list, other)
-		}
 	}
 	if !ok {
 		return &pathReadings{comparable: s.path, list: list}
@@ -154,19 +151,6 @@ func appendReadings(list []pathReading, path string) (_ []pathReading, ok bool) 
 	}
 	for _, r := range readings {
 		list = append(list, pathReading{Reading: r})
-	}
-	return list, true
-}
-
-// appendOtherPath is like appendReadings, but also appends path itself. None of the
-// new readings must be allowed.
-func appendOtherPath(list []pathReading, path string) (_ []pathReading, ok bool) {
-	readings, ok := appendReadings([]pathReading{{Reading: pathnorm.Reading{Path: path}}}, path)
-	if !ok {
-		return readings, false
-	}
-	for _, r := range readings {
-		list = append(list, pathReading{Reading: pathnorm.Reading{Path: r.Path}})
 	}
 	return list, true
 }

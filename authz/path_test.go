@@ -3,8 +3,6 @@ package authz
 import (
 	"fmt"
 	"testing"
-
-	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestPoliciesMatchNormalizedPath verifies that policies match the normalized
@@ -99,7 +97,6 @@ func TestIndexFindsPoliciesThatMatchOnPathPseudoHeader(t *testing.T) {
 	}{
 		{Request{HTTP: true, Path: "/2"}, "/2"},
 		{Request{HTTP: true, Path: "/a b"}, "/a b"},
-		{Request{HTTP: true, Path: "/x", OtherPaths: []string{"/3"}}, "/3"},
 		{Request{HTTP: true, Path: "/%00"}, "/1"},
 		{Request{HTTP: true}, ""},
 	} {
@@ -133,53 +130,5 @@ func TestIgnoredPathParameters(t *testing.T) {
 		if got != (path == "/admin") {
 			t.Errorf("%s: denied by a :path header rule = %v, want %v", path, got, !got)
 		}
-	}
-}
-
-// TestDenyMatchesAlternativePaths verifies how policies use Request.OtherPaths,
-// which lists other ways in which a backend might read the request path. A DENY
-// policy must match if any of those paths matches, and so must an exclusion
-// such as notPaths. An ALLOW policy must consider only Request.Path.
-func TestDenyMatchesAlternativePaths(t *testing.T) {
-	template, err := ParseTemplate("/admin/*")
-	testutil.NoError(t, err)
-	r := &Request{
-		HTTP:           true,
-		Method:         "GET",
-		Path:           "/caf%C3%A9?q",
-		PathNormalized: true,
-		OtherPaths:     []string{"/café", "/admin/x"},
-	}
-	for _, c := range []struct {
-		clause                  Clause
-		denied, allowed, except bool
-	}{
-		{&Path{Exact("/caf%C3%A9")}, true, true, false},
-		{&Path{Exact("/café")}, true, false, false},
-		{&Path{Prefix("/admin/")}, true, false, false},
-		{&Path{Exact("/other")}, false, false, true},
-		{&URITemplate{template}, true, false, false},
-		{&Header{Name: ":path", Pattern: Exact("/café?q")}, true, false, false},
-		{&Header{Name: ":path", Pattern: Exact("/café?q"), Invert: true}, true, false, false},
-		{&Header{Name: ":path", Pattern: Exact("/caf%C3%A9?q")}, true, true, false},
-	} {
-		for _, n := range []int{1, 40} {
-			got := [3]bool{
-				!singleClausePolicyAllows(Deny, c.clause, n, r), singleClausePolicyAllows(Allow, c.clause, n, r),
-				singleClausePolicyAllows(Allow, &Not{c.clause}, n, r),
-			}
-			if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
-				t.Errorf("%+v, %d policies: denied, allowed, allowed by exception = %v, want %v",
-					c.clause, n, got, want)
-			}
-		}
-	}
-	x := mustCompileSet(Deny, Policy{"p", []Clause{&Path{Exact("/café")}}, []Clause{Always{}}}).Explain(r)
-	if got := x.Policies[0].Reasons[0].Got; got != `"/caf%C3%A9" or "/café" (ambiguous)` {
-		t.Errorf("explained path = %v, want both spellings of /café, marked as ambiguous", got)
-	}
-	tcp := *r
-	if tcp.HTTP = false; !singleClausePolicyAllows(Deny, &Path{Exact("/café")}, 1, &tcp) {
-		t.Error("a DENY on a path matched a TCP connection, want it allowed")
 	}
 }

@@ -36,10 +36,16 @@ type requestReading struct {
 
 func (p *normalizedRequestPath) isKnown() bool { return p.parseState >= pathUnambiguous }
 
+// checksReadings reports whether the request asks for its readings, or has passed no proxy
+// that would check them.
+func (e *requestEvaluator) checksReadings() bool {
+	return e.request.CheckReadings || e.policySet.config().Mesh != nil
+}
+
 // matchReadings is like search, but also considers the readings that the request of e
 // asks for. It leaves e set to the reading that decides.
 func (s *PolicySet) matchReadings(e *requestEvaluator) int {
-	if !e.request.CheckReadings {
+	if !e.checksReadings() {
 		return s.search(e)
 	}
 	e.scope = allReadings
@@ -76,7 +82,7 @@ func (e *requestEvaluator) needsOtherGrant() bool {
 	if !e.policySet.grantsByPath || !p.isKnown() {
 		return false
 	}
-	p.loadReadings(e.request)
+	p.loadReadings(e)
 	return p.readings != nil && slices.ContainsFunc(p.readings.list, pathReading.mustBeAllowed)
 }
 
@@ -94,7 +100,7 @@ func (e *requestEvaluator) matchPathReadings(t pathTest, m ambiguousInputMode, m
 	case matchesSent, m == certainMatch:
 		return matchesSent
 	}
-	p.loadReadings(e.request)
+	p.loadReadings(e)
 	if p.spelling == pathnorm.Plain && t.isPlain() {
 		return false
 	}
@@ -223,7 +229,7 @@ func (s *PolicySet) matchEachReading(e *requestEvaluator, onlyGrants bool) int {
 func (e *requestEvaluator) appendPathReadings(paths []pathReading, onlyGrants bool) []pathReading {
 	p := e.requestPath()
 	if p.isKnown() {
-		p.loadReadings(e.request)
+		p.loadReadings(e)
 	}
 	if p.readings != nil && p.readings.isUnknown() {
 		return append(paths, p.readings.list...)

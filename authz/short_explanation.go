@@ -52,7 +52,7 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		w.Policy = PolicyExplanation{
 			Policy:   p.name,
 			Source:   p.onMatch.Source,
-			Position: s.positions[p.onMatch.Source],
+			Position: s.positionOf(p.onMatch.Source),
 			Action:   p.onMatch.Action,
 			Matched:  true,
 		}

@@ -3,6 +3,8 @@ package authz
 import (
 	"strconv"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 )
 
 // A Source identifies the AuthorizationPolicy rule from which a [Policy] was
@@ -23,11 +25,9 @@ type Position struct {
 	Line int    `json:"line"` // starts at 1
 }
 
-// UsePositions makes explanations report where each rule is written. Call it
-// before the chain is first used, and do not modify positions afterward. Chains
-// that package policyfile reads from files already have this setting.
-func (c Chain) UsePositions(positions map[Source]Position) {
-	c.eachSet(func(s *PolicySet) { s.positions = positions })
+// positionOf returns the place of a rule of s, or zero if it is not from a file.
+func (s *PolicySet) positionOf(rule Source) Position {
+	return Position(s.config().Positions[setup.Rule(rule)])
 }
 
 // ParseSource parses the name that istiod gives a policy,

@@ -1,41 +1,21 @@
 package authz
 
-import (
-	"slices"
-	"sync"
-)
-
-// UseTCPRules declares that s was written for HTTP requests. A [Request] whose
-// HTTP field is false is then decided as Istio decides a TCP connection: a
-// policy that denies or logs loses its conditions on headers, the path and the
-// token, and a policy that allows is ignored if it has any. Without the setting,
-// such a request passes every deny on a path.
-//
-// Call UseTCPRules before s is first used. Sets from packages policyfile and
-// istio, and HTTP rules from package rbac, already have this setting.
-func (s *PolicySet) UseTCPRules() {
-	if s != nil {
-		// Most sets never see a connection, so the first one pays for this.
-		s.tcpRules = sync.OnceValue(s.deriveTCPRules)
-	}
-}
+import "slices"
 
 // forRequest returns the set that applies to the protocol of r.
 func (s *PolicySet) forRequest(r *Request) *PolicySet {
-	if s == nil || s.tcpRules == nil || r.HTTP {
+	if s == nil || r.HTTP || !s.config().HasTCPRules {
 		return s
 	}
-	return s.tcpRules()
+	s.tcpRulesOnce.Do(func() { s.tcpRules = s.deriveTCPRules() })
+	return s.tcpRules
 }
 
 func (s *PolicySet) deriveTCPRules() *PolicySet {
 	tcp := newPolicySet(s.action, len(s.policies))
-	tcp.identityFromPeerCertificate = s.identityFromPeerCertificate
-	tcp.trustDomain = s.trustDomain
-	tcp.positions = s.positions
+	*tcp.config() = *s.config()
+	tcp.config().HasTCPRules = false
 	tcp.facts = s.facts
-	tcp.mesh = s.mesh
-	tcp.isAtPod = s.isAtPod
 	tcp.indexMode = s.indexMode
 	for _, p := range s.policies {
 		var remover httpClauseRemover

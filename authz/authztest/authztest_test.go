@@ -136,3 +136,22 @@ func TestMiddlewareLacksWhatServerLacks(t *testing.T) {
 		})
 	}
 }
+
+// TestMiddlewareRejectsCaseWithoutDecidingFact runs the failing cases in a subprocess.
+func TestMiddlewareRejectsCaseWithoutDecidingFact(t *testing.T) {
+	if os.Getenv("AUTHZTEST_FAILS") != "" {
+		authztest.Middleware{}.Run(t, "testdata/omitted/policies.yaml", "testdata/omitted/cases.yaml")
+		return
+	}
+	self := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
+	self.Env = append(os.Environ(), "AUTHZTEST_FAILS=1")
+	out, _ := self.CombinedOutput() // The output shows the result of each case.
+	for _, want := range []string{
+		"FAIL: NAME/no_address ", "FAIL: NAME/no_host ", "FAIL: NAME/no_host_allow ", "PASS: NAME/neither_decides ", "PASS: NAME/with_host ",
+		"set sourceIp in the case", "set host in the case",
+	} {
+		if want = strings.Replace(want, "NAME", t.Name(), 1); !strings.Contains(string(out), want) {
+			t.Errorf("output does not contain %q:\n%s", want, out)
+		}
+	}
+}

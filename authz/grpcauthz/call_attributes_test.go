@@ -227,14 +227,6 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 			ctx:        incomingContext(tcpPeer(nil)),
 			wantReason: "claim",
 		},
-		{
-			name: "no answer about claims",
-			o: grpcauthz.Options{
-				Claims: func(context.Context) (map[string]any, error) { return nil, failed },
-			},
-			ctx:        incomingContext(tcpPeer(nil)),
-			wantReason: failed.Error(),
-		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var log bytes.Buffer

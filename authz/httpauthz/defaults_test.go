@@ -180,13 +180,13 @@ func TestMissingOptionIsNamedAtStartAndInDenial(t *testing.T) {
 	}
 }
 
-func TestDenyHoldsBehindStripPrefix(t *testing.T) {
+func TestPoliciesSeeWholePathBehindStripPrefix(t *testing.T) {
 	for _, c := range []struct {
 		spec, path string
 		want       int
 	}{
 		{`action: DENY, rules: [{to: [{operation: {paths: ["/api/admin/{*}"]}}]}]`, "/api//ADMIN/a", 403},
-		{`action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]`, "/api/admin", 403},
+		{`action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]`, "/api/admin", 404},
 		{`action: DENY, rules: [{to: [{operation: {paths: [/api/admin]}}]}]`, "/api/../admin", 403},
 		{`action: DENY, rules: [{to: [{operation: {paths: [/api/admin]}}]}]`, "/api/%2e%2e/admin", 403},
 		{`action: DENY, rules: [{to: [{operation: {paths: [/api/admin]}}]}]`, "/api/..%2Fadmin", 403},
@@ -196,7 +196,12 @@ func TestDenyHoldsBehindStripPrefix(t *testing.T) {
 		{`action: DENY, rules: [{to: [{operation: {notPaths: [/health]}}]}]`, "/api/health", 403},
 		{`action: DENY, rules: [{to: [{operation: {paths: [/api/*], notPaths: [/api/cart]}}]}]`, "/api/cart", 404},
 		{`rules: [{to: [{operation: {notPaths: [/api/admin]}}]}]`, "/api/admin", 403},
-		{`rules: [{to: [{operation: {paths: [/cart]}}]}]`, "/api/cart?a=b", 404},
+		{`rules: [{to: [{operation: {paths: [/cart]}}]}]`, "/api/cart?a=b", 403},
+		{`rules: [{to: [{operation: {paths: [/api/cart]}}]}]`, "/api/cart?a=b", 404},
+		{`rules: [{to: [{operation: {paths: [/]}}]}]`, "/api/", 403},
+		{`rules: [{to: [{operation: {paths: [/api]}}]}]`, "/api", 404},
+		{`rules: [{to: [{operation: {paths: [/public]}}]}]`, "/api/../public", 403},
+		{`action: DENY, rules: [{to: [{operation: {paths: [/api/admin]}}]}]`, "/apiadmin", 403},
 	} {
 		o := httpauthz.Options{Log: slog.New(slog.DiscardHandler)}
 		handler := http.StripPrefix("/api", o.Middleware(http.NotFoundHandler(), testutil.Must(quietLoader.Parse(cartPolicy("p", c.spec)))))

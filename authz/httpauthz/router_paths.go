@@ -16,7 +16,7 @@ import (
 // backends decode a slash before they route. Many Go routers do, so in the middleware the
 // policies must also allow each of these.
 type routerPaths struct {
-	normalized string // the path that the next handler gets
+	normalized string // the path as a waypoint normalizes it
 	others     []string
 }
 
@@ -74,6 +74,14 @@ func (p *routerPaths) addReceived(r *http.Request, u *url.URL) bool {
 		}
 	}
 	return true
+}
+
+// addAll adds each path of from, after the given prefix.
+func (p *routerPaths) addAll(prefix string, from routerPaths) {
+	p.add(prefix + from.normalized)
+	for _, other := range from.others {
+		p.add(prefix + other)
+	}
 }
 
 func (p *routerPaths) add(other string) {

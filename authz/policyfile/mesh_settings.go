@@ -1,38 +1,74 @@
 package policyfile
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 
+	"google.golang.org/protobuf/proto"
+	meshconfig "istio.io/api/mesh/v1alpha1"
 	security "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
+	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// mesh describes what the application's proxies would do to a request.
-func (a *application) mesh() authz.Mesh {
-	rules := slices.Concat(
-		jwtsim.JWTRulesForTarget(a.set, &a.waypoint),
-		jwtsim.JWTRulesForTarget(a.set, &manifest.Target{Target: a.sidecar}))
-	return authz.Mesh{
-		TrustDomains: a.knownTrustDomains(),
-		ClaimHeaders: jwtsim.OutputHeaders(rules),
-		HeaderFromClaims: func(name string, claims map[string]any) (string, bool) {
-			// Policies see these two claims as lists, but a header has them as in the token.
-			for _, claim := range []string{"scope", "permission"} {
-				if words, ok := claims[claim].([]any); ok {
-					claims[claim] = strings.TrimSuffix(fmt.Sprintln(words...), "\n")
-				}
-			}
-			var q query.Query
-			jwtsim.Forward(&q, rules, claims)
-			return q.Header(name)
-		},
+// useMesh prepares a.chain for a program that has no proxy in front of it. positions may be
+// nil. See [setup.Mesh] for missingFacts.
+func (a *application) useMesh(positions map[setup.Rule]setup.Position, missingFacts *atomic.Uint32) error {
+	var policies []istio.Policy
+	for _, p := range a.appliedPolicies() {
+		policies = append(policies, p.Policy)
 	}
+	mesh := &setup.Mesh{TrustDomains: a.knownTrustDomains(), Policies: policies, MissingFacts: missingFacts}
+	if auth := a.authenticator(); auth.filters != nil {
+		if err := auth.checkOneTokenSuffices(); err != nil {
+			return err
+		}
+		mesh.Authenticate = auth.authenticate
+		mesh.ClaimHeaders = auth.claimHeaders
+	}
+	for _, stage := range a.chain {
+		for _, set := range []*authz.PolicySet{stage.Shadow, stage.Enforced} {
+			if set == nil {
+				continue
+			}
+			settings := setup.Of(set)
+			settings.RequiresFacts = true
+			settings.Mesh = mesh
+			settings.Positions = positions
+		}
+	}
+	return nil
+}
+
+// validateTrustDomain returns an error if o.TrustDomain is set and cannot be used.
+func (o *Options) validateTrustDomain() error {
+	if o.TrustDomain == "" {
+		return nil
+	}
+	if !trustDomainPattern().MatchString(o.TrustDomain) {
+		return fmt.Errorf("invalid Options.TrustDomain %q: must be a lowercase name such as cluster.local", o.TrustDomain)
+	}
+	if other := o.MeshConfig.GetTrustDomain(); other != "" && other != o.TrustDomain {
+		return fmt.Errorf("invalid Options.TrustDomain %q: Options.MeshConfig has %q, so set only one of them", o.TrustDomain, other)
+	}
+	return nil
+}
+
+// meshConfig returns the MeshConfig that applies if the input has the given one. Both may
+// be nil.
+func (o *Options) meshConfig(input *meshconfig.MeshConfig) *meshconfig.MeshConfig {
+	config := cmp.Or(o.MeshConfig, input)
+	if config != nil && o.TrustDomain != "" {
+		config = proto.CloneOf(config)
+		config.TrustDomain = o.TrustDomain
+	}
+	return config
 }
 
 // knownTrustDomains returns the mesh's trust domain and its aliases, the domains that it
@@ -44,13 +80,30 @@ func (a *application) knownTrustDomains() []string {
 	}
 	known := setOf(all)
 	for _, p := range a.appliedPolicies() {
-		for _, principal := range p.Principals() {
+		for _, principal := range a.vouchedPrincipals(p) {
 			domain, _, hasPath := strings.Cut(principal, "/")
 			// In a policy, the default stands for the mesh's own domain.
 			namesDomain := hasPath && domain != "*" && domain != manifest.DefaultTrustDomain
 			if namesDomain && !known[domain] {
 				known[domain] = true
 				all = append(all, domain)
+			}
+		}
+	}
+	return all
+}
+
+// vouchedPrincipals returns the principals of p whose trust domains the mesh presumably
+// accepts. If the mesh's own domain is known, denying a foreign client is no sign of that.
+func (a *application) vouchedPrincipals(p *manifest.Policy) []string {
+	all := p.Principals()
+	if a.set.AssumesTrustDomain() {
+		return all
+	}
+	for _, rule := range p.Spec.GetRules() {
+		for _, restricted := range restrictedPrincipals(p.Spec.GetAction(), rule) {
+			if i := slices.Index(all, restricted); i >= 0 {
+				all = slices.Delete(all, i, i+1)
 			}
 		}
 	}
@@ -69,7 +122,7 @@ func (a *application) checkTrustDomain() error {
 		for i, rule := range p.Spec.GetRules() {
 			isDefault := func(principal string) bool { return strings.HasPrefix(principal, manifest.DefaultTrustDomain+"/") }
 			if slices.ContainsFunc(restrictedPrincipals(p.Spec.GetAction(), rule), isDefault) {
-				return fmt.Errorf("%s: cluster.local stands for the mesh's trust domain, which may be %s: set it in Options.MeshConfig",
+				return fmt.Errorf("%s: cluster.local stands for the mesh's trust domain, which may be %s: set Options.TrustDomain",
 					p.FieldLocation(fmt.Sprintf("spec.rules[%d]", i)), other)
 			}
 		}

@@ -52,4 +52,9 @@
 //   - The value of a repeated header is its lines joined with commas. Here an
 //     allow also requires each line to match, and a deny requires only one, as
 //     for all policies (see package authz).
+//
+// # Unknown facts
+//
+// A method, scheme, host, path, header, identity or claim that an [authz.Request] does
+// not set is unknown: it matches every rule that denies, and no rule that allows.
 package rbac

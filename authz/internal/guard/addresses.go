@@ -38,18 +38,21 @@ func SetClientAddresses(r *authz.Request, peer netip.Addr, forwardedFor []string
 	isTrusted := func(a netip.Addr) bool {
 		return slices.ContainsFunc(trustedProxies, func(p netip.Prefix) bool { return p.Contains(a.Unmap().WithZone("")) })
 	}
-	client, err := ClientAddress(peer, forwardedFor, isTrusted)
-	if err != nil {
+	if !isTrusted(peer) {
+		// As for a waypoint's caller that is no gateway, both addresses must be allowed.
+		r.RemoteIP = peer
+		last := forwardedFor[len(forwardedFor)-1]
+		if reported, err := parseForwardedAddress(strings.TrimSpace(last[strings.LastIndexByte(last, ',')+1:])); err == nil {
+			r.RemoteIP = reported
+			r.AlsoRemoteIP = peer
+			r.CheckCallerAddress = true
+		}
 		return
 	}
-	r.RemoteIP = client
-	if client != peer {
+	if client, err := ClientAddress(peer, forwardedFor, isTrusted); err == nil {
+		r.RemoteIP = client
 		r.AlsoRemoteIP = peer
-		return
 	}
-	// As at a waypoint, a DENY also matches the address that an untrusted peer reports.
-	last := forwardedFor[len(forwardedFor)-1]
-	r.AlsoRemoteIP, _ = parseForwardedAddress(strings.TrimSpace(last[strings.LastIndexByte(last, ',')+1:]))
 }
 
 // ErrInvalidForwardedFor is returned by [ClientAddress] if x-forwarded-for

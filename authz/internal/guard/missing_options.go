@@ -9,20 +9,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/memo"
+	"github.com/gowaypoint/gowaypoint/authz/internal/serveropts"
 )
-
-// adviceFor names the option that supplies a single fact. It returns "" if there is none.
-func adviceFor(fact authz.Facts) string {
-	return map[authz.Facts]string{
-		authz.FactServicePort: "the Service's port is unknown: set Options.Port",
-		authz.FactServiceIP:   "the Service's address is unknown: set Options.ServiceIP",
-		authz.FactClaims:      "nothing verifies tokens: set Options.Claims",
-		authz.FactRemoteIP:    "the address in x-forwarded-for is unknown or not trusted: set Options.TrustedProxies",
-		authz.FactTrustDomain: "the client's trust domain is unknown: if it is yours, set policyfile.Options.MeshConfig",
-		authz.FactIdentity:    "the client has no verified identity: request a certificate, or set Options.Identity",
-		authz.FactPodAddress:  "the server's own address is unknown: listen on TCP",
-	}[fact]
-}
 
 // MissingFacts returns the facts that a server with the given options cannot supply.
 func MissingFacts(port uint16, serviceIP netip.Addr, hasClaims bool, trustedProxies []netip.Prefix) authz.Facts {
@@ -50,10 +38,11 @@ type Source interface {
 // Policies provides the policies of one middleware or interceptor, and logs the options
 // that they need, once for each load. It is safe for concurrent use.
 type Policies struct {
-	source  Source
-	log     *slog.Logger
-	missing authz.Facts
-	checked atomic.Pointer[authz.PolicySet] // the first set of the latest load
+	source         Source
+	log            *slog.Logger
+	missing        authz.Facts
+	checked        atomic.Pointer[authz.PolicySet] // the first set of the latest load
+	hasAskedForTLS atomic.Bool
 }
 
 // NewPolicies returns the policies of source for a server that cannot supply the missing
@@ -70,29 +59,62 @@ func (p *Policies) Current(ctx context.Context) authz.Chain {
 		return nil
 	}
 	chain := p.source.Current()
-	var needed authz.Facts
-	var first *authz.PolicySet
-	for _, stage := range chain {
-		needed |= p.missing & (stage.Enforced.Facts() | stage.Shadow.Facts())
-		first = cmp.Or(first, stage.Enforced, stage.Shadow)
-	}
-	if needed != 0 && p.checked.Load() != first {
+	if first := firstSet(chain); p.checked.Load() != first {
 		p.checked.Store(first)
-		p.report(ctx, first, needed)
+		for mesh := range serveropts.Meshes(chain) {
+			mesh.MissingFacts.Or(uint32(p.missing)) // for the watcher's next reload
+		}
+		if needed := p.missing & serveropts.NeededFacts(chain); needed != 0 {
+			p.report(ctx, first, needed)
+		}
 	}
 	return chain
+}
+
+// firstSet returns the set that identifies the load of chain, or nil if it has no policies.
+func firstSet(chain authz.Chain) (first *authz.PolicySet) {
+	for _, stage := range chain {
+		first = cmp.Or(first, stage.Enforced, stage.Shadow)
+	}
+	return first
+}
+
+// Authorize decides c with the active policies. It also denies the request if there are
+// none, or if a CUSTOM policy matches.
+func (p *Policies) Authorize(ctx context.Context, c Call) Decision {
+	chain := p.Current(ctx)
+	d := c.authorize(chain)
+	if d.lacksIdentity && !d.Allowed && !p.hasAskedForTLS.Swap(true) {
+		p.askForTLS(ctx, firstSet(chain))
+	}
+	return d
+}
+
+// askForTLS logs that clients need certificates. Only a request can show that they have none.
+func (p *Policies) askForTLS(ctx context.Context, set *authz.PolicySet) {
+	if log, isNew := p.mark(set, authz.FactIdentity); isNew {
+		log.WarnContext(ctx, "the policies need mutual TLS, and deny clients without an identity",
+			"hint", "serve TLS with ClientAuth: tls.RequireAndVerifyClientCert and your mesh's roots in ClientCAs, or set Options.Identity")
+	}
+}
+
+// mark returns the log, and reports whether it has no message about facts yet for the load
+// that set belongs to. The mark is kept with the policies, because some routers create their
+// middleware for each request, and a gRPC server has two interceptors.
+func (p *Policies) mark(set *authz.PolicySet, facts authz.Facts) (log *slog.Logger, isNew bool) {
+	log = cmp.Or(p.log, slog.Default())
+	last, _ := memo.Of(set).Swap(facts, log)
+	return log, last != log
 }
 
 // report logs the option for each of the needed facts, unless the log already has them
 // for the load that set belongs to.
 func (p *Policies) report(ctx context.Context, set *authz.PolicySet, needed authz.Facts) {
-	// The mark is kept with the policies, because some routers create their middleware for
-	// each request, and a gRPC server has two interceptors.
-	log := cmp.Or(p.log, slog.Default())
-	if last, _ := memo.Of(set).Swap(needed, log); last == log {
+	log, isNew := p.mark(set, needed)
+	if !isNew {
 		return
 	}
 	for fact := range needed.All() {
-		log.WarnContext(ctx, "the policies need an option, and deny the requests that depend on it", "reason", adviceFor(fact))
+		log.WarnContext(ctx, "the policies need an option, and deny the requests that depend on it", "reason", serveropts.Advice(fact))
 	}
 }

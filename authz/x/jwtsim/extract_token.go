@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
@@ -98,4 +99,23 @@ func percentDecode(s string) string {
 		return out
 	}
 	return s
+}
+
+// InputHeaders returns the names of the headers that a JWT filter with the given rules
+// reads, in lowercase.
+func InputHeaders(rules []JWTRuleSettings) []string {
+	names := []string{"origin", "access-control-request-method"}
+	for i := range rules {
+		for _, l := range rules[i].tokenLocations {
+			switch l.Kind {
+			case jwtrule.Header:
+				names = append(names, l.Name)
+			case jwtrule.Cookie:
+				names = append(names, "cookie")
+			case jwtrule.Param:
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }

@@ -81,3 +81,6 @@ func (p *Policy) Principals() (named []string) {
 	}
 	return named
 }
+
+// SetTrustDomain has the effect of [Options].TrustDomains on a set that is not in use yet.
+func (s *Set) SetTrustDomain(domain string) { s.givenTrustDomains = []string{domain} }

@@ -20,8 +20,8 @@ var factSteps = map[proxypath.Fact]string{
 	proxypath.TargetPort:         "add a Deployment or Pod that declares that port to the input, or use the number in the Service",
 }
 
-// explainDoubt returns the error for a case whose decision is in doubt.
-func explainDoubt(d *proxypath.Doubt) error {
+// ExplainDoubt returns the error for a case whose decision is in doubt.
+func ExplainDoubt(d *proxypath.Doubt) error {
 	parts := []string{d.Reason()}
 	if d.Guess != nil {
 		parts = append(parts, d.Guess.NextStep())

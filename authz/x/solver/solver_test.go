@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -294,7 +295,7 @@ func TestAgreesWithBruteForce(t *testing.T) {
 				{Enforced: must(authz.CompileOrdered(ordered))},
 				{Enforced: must(authz.Compile(authz.Allow, p[5:]))},
 			}[:2+r.IntN(4)]
-			chains[i][1].Enforced.UseTCPRules()
+			setup.Of(chains[i][1].Enforced).HasTCPRules = true
 		}
 		isStopped := func(q query.Query) bool {
 			request := must(q.ToAuthzRequest(pathnorm.Base))

@@ -17,15 +17,15 @@ import (
 
 var (
 	// filePattern matches a code block that follows a file name and a colon.
-	filePattern    = regexp.MustCompile("(?s)`([\\w/]+\\.(?:go|yaml))`:\n\n```\\w+\n(.*?)```")
-	commandPattern = regexp.MustCompile(`(?m)^((?:go|curl) .*?)(?: +# (.*))?$`)
+	filePattern    = regexp.MustCompile("(?s)`([\\w/]+\\.(?:go|yaml|sh))`:\n\n```\\w+\n(.*?)```")
+	commandPattern = regexp.MustCompile(`(?m)^((?:go|sh|curl) .*?)(?: +# (.*))?$`)
 )
 
 // printedAddress is where the servers in the guides listen.
 const printedAddress = "localhost:8080"
 
 // Follow saves the files of a page in an empty directory next to the checkout
-// at root, runs its go and curl commands in a shell, and returns the directory.
+// at root, runs its go, sh and curl commands, and returns the directory.
 // The output of a command must contain the comment that follows it. A "go run"
 // without a comment is a server, which runs until the test ends.
 //

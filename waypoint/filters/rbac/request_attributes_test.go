@@ -23,7 +23,6 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 		"PeerUnknown",    // tunnels always use mutual TLS
 		"ClaimsUnknown",  // the JWT filter has run
 		"PodDestination", // a waypoint has no policies for pods
-		"OtherPaths",     // the endpoint gets the path that was checked
 	}
 	x := filtertest.New("GET", "/a")
 	x.Conn.TLS = true

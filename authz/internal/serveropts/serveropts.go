@@ -1,0 +1,55 @@
+// Package serveropts relates the policies of a server to the options of its
+// middleware or interceptors that they need.
+package serveropts
+
+import (
+	"cmp"
+	"iter"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
+)
+
+// Advice names the option that supplies a single fact. It returns "" if there is none.
+func Advice(fact authz.Facts) string {
+	return map[authz.Facts]string{
+		authz.FactServicePort: "the Service's port is unknown: set Options.Port",
+		authz.FactServiceIP:   "the Service's address is unknown: set Options.ServiceIP",
+		authz.FactClaims:      "nothing verifies tokens: set Options.Claims",
+		authz.FactRemoteIP:    "the address in x-forwarded-for is unknown or not trusted: set Options.TrustedProxies",
+		authz.FactTrustDomain: "the client's trust domain is unknown: if it is yours, set policyfile.Options.TrustDomain",
+		authz.FactIdentity:    "the client has no verified identity: require mutual TLS, or set Options.Identity",
+		authz.FactPodAddress:  "the server's own address is unknown: listen on TCP",
+	}[fact]
+}
+
+// NeededFacts returns the facts on which the decisions of chain depend.
+func NeededFacts(chain authz.Chain) (needed authz.Facts) {
+	for _, stage := range chain {
+		needed |= stage.Enforced.Facts() | stage.Shadow.Facts()
+	}
+	for mesh := range Meshes(chain) {
+		if mesh.Authenticate != nil {
+			needed |= authz.FactClaims
+		}
+	}
+	return needed
+}
+
+// Meshes yields the mesh of each load that chain has policies from.
+func Meshes(chain authz.Chain) iter.Seq[*setup.Mesh] {
+	return func(yield func(*setup.Mesh) bool) {
+		var last *setup.Mesh
+		for _, stage := range chain {
+			set := cmp.Or(stage.Enforced, stage.Shadow)
+			if set == nil {
+				continue
+			}
+			mesh := setup.Of(set).Mesh
+			if mesh != nil && mesh != last && !yield(mesh) {
+				return
+			}
+			last = mesh
+		}
+	}
+}

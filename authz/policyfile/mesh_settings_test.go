@@ -1,0 +1,89 @@
+package policyfile_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func authenticationYAML(rules string) string {
+	return "{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: login, namespace: shop}, spec: {" +
+		cartTargetRefs + ", jwtRules: [" + rules + "]}}\n---\n"
+}
+
+func TestDecideAppliesRequestAuthentications(t *testing.T) {
+	policy := policyYAML("shop", "p", "{"+cartTargetRefs+
+		`, action: DENY, rules: [{when: [{key: "request.auth.claims[roles]", values: [suspended]}]}]}`)
+	token := map[string]any{"iss": "a", "sub": "b", "aud": []string{"blog"}, "roles": "user suspended"}
+	for _, c := range []struct {
+		rules, authorization string
+		claims               map[string]any
+		want                 string
+	}{
+		{"{issuer: a}", "", token, "allowed"},
+		{"{issuer: a}", "", nil, "allowed"},
+		{"{issuer: a}", "Bearer eyJ9.e30.x", nil, "no verified claims"},
+		{"{issuer: a, spaceDelimitedClaims: [roles]}", "", token, "denied by ns[shop]-policy[p]"},
+		{"{issuer: a}, {issuer: b, spaceDelimitedClaims: [roles]}", "", token, "allowed"},
+		{"{issuer: b}", "", token, "accepts the token's issuer"},
+		{"{issuer: a, audiences: [cart]}", "", token, "audience"},
+		{"{issuer: a, audiences: [blog]}", "", token, "allowed"},
+		{"{issuer: a, presence: REQUIRED}", "", nil, "has no token"},
+		{"{issuer: a, outputClaimToHeaders: [{header: x-user, claim: sub}]}", "", map[string]any{"iss": "a", "sub": "b\nx: y"}, "control character"},
+	} {
+		chain := testutil.Must(policyfile.Options{Log: discardLogger}.Parse(authenticationYAML(c.rules) + policy))
+		r := newGetRequest("/")
+		r.SetHeaders(map[string][]string{"authorization": {c.authorization}})
+		testutil.NoError(t, r.SetClaims(c.claims))
+		v := chain.Decide(r)
+		if !strings.Contains(v.String(), c.want) || v.Allowed != (c.want == "allowed") {
+			t.Errorf("%s, claims %v: %v, want %q", c.rules, c.claims, v, c.want)
+		}
+		if explained := chain.Explain(r).Verdict; explained.String() != v.String() {
+			t.Errorf("%s, claims %v: Explain gives %v, but Decide %v", c.rules, c.claims, explained, v)
+		}
+	}
+}
+
+func TestRequiredTokenBesideOtherRuleFailsLoad(t *testing.T) {
+	_, err := policyfile.Options{Log: discardLogger}.Parse(
+		authenticationYAML("{issuer: a, presence: REQUIRED}, {issuer: b}") + allowMethods("shop", "read", cartTargetRefs, "GET"))
+	if want := "presence REQUIRED"; !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("error = %v, want one about %s", err, want)
+	}
+}
+
+func TestDecideChecksOtherSpellings(t *testing.T) {
+	chain := testutil.Must(policyfile.Options{Log: discardLogger}.Parse(
+		policyYAML("shop", "p", "{action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]}")))
+	for path, want := range map[string]bool{"//admin": false, "/admin/": false, "/ADMIN": false, "/admin;x": false, "/administer": true} {
+		if got := chain.Decide(newGetRequest(path)).Allowed; got != want {
+			t.Errorf("%s: Allowed = %t, want %t", path, got, want)
+		}
+	}
+}
+
+func TestTrustDomainOption(t *testing.T) {
+	policies := policyYAML("shop", "allow", "{rules: [{from: [{source: {namespaces: [web]}}]}]}") +
+		policyYAML("shop", "deny", "{action: DENY, rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/old, evil.example/ns/web/sa/x]}}]}]}")
+	chain := testutil.Must(policyfile.Options{TrustDomain: "corp.example", Log: discardLogger}.Parse(policies))
+	for client, want := range map[string]bool{
+		"corp.example/ns/web/sa/front": true,
+		"web/front":                    true,
+		"corp.example/ns/web/sa/old":   false,
+		"evil.example/ns/web/sa/front": false,
+	} {
+		r := newGetRequest("/")
+		testutil.NoError(t, r.SetIdentity(client))
+		if got := chain.Decide(r).Allowed; got != want {
+			t.Errorf("%s: Allowed = %t, want %t", client, got, want)
+		}
+	}
+	_, err := policyfile.Options{TrustDomain: "spiffe://corp.example"}.Parse(policies)
+	if want := "invalid Options.TrustDomain"; !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("error = %v, want %q", err, want)
+	}
+}
