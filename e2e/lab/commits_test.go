@@ -19,6 +19,11 @@ import (
 const commitFunctions = `
 write() { echo "{apiVersion: $1, kind: $2, metadata: {name: $3}, spec: {$4}}" >templates/$2-$3.yaml; }
 write_policy() { write security.istio.io/v1 AuthorizationPolicy read "$1, $GET"; }
+pin() {
+	sed -i 's|name: cart}|name: cart, labels: {istio.io/use-waypoint: waypoint}, annotations: {istio.io/use-waypoint-canary-weight: "0"}}|' \
+		templates/Service-cart.yaml
+}
+admit() { write security.istio.io/v1 AuthorizationPolicy pods "selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {principals: [$1]}}]}]"; }
 helm3() { $HELM/helm3 upgrade --install app . -n $NS --take-ownership; }
 helm4() { $HELM/helm4 upgrade --install app . -n $NS --take-ownership; }
 rollback() { $HELM/helm4 rollback app $1 -n $NS; }
@@ -26,6 +31,9 @@ client_side() { k apply -f templates; }
 argo() { k apply --field-manager argocd-controller -f templates; }
 server_side() { k apply --server-side --force-conflicts --field-manager deployer -f templates; }
 `
+
+// bothGateways expands to the targetRefs for the old and the new waypoint.
+const bothGateways = `$(on Gateway 'waypoint}, {kind: Gateway, group: gateway.networking.k8s.io, name: cart-waypoint')`
 
 // A commitTest deploys the Service cart from a repository, and commits what the
 // commands print. Its policy allows only GET.
@@ -42,8 +50,16 @@ func (mt *meshTest) testCommits(ctx context.Context, t *testing.T) {
 		"helm-rollback": (*commitTest).rollbackAfterMove,
 		"helm-canary":   (*commitTest).rollbackAfterPromotion,
 		"kubectl-apply": func(c *commitTest) { c.revertAfterMove("client_side") },
+		"helm3-fixes":   func(c *commitTest) { c.revertFixes("helm3") },
+		"kubectl-patch": func(c *commitTest) { c.uncommittedTarget("client_side") },
 	}
 	if isLongRun() {
+		for _, tool := range []string{"helm4", "argo", "client_side", "server_side"} {
+			tests["fixes-"+strings.ReplaceAll(tool, "_", "-")] = func(c *commitTest) { c.revertFixes(tool) }
+		}
+		for _, tool := range []string{"helm3", "server_side"} {
+			tests["patch-"+strings.ReplaceAll(tool, "_", "-")] = func(c *commitTest) { c.uncommittedTarget(tool) }
+		}
 		tests["server-side-revert"] = func(c *commitTest) { c.revertAfterMove("server_side") }
 		tests["helm-uncommitted"] = (*commitTest).rollbackBeforeCommit
 		tests["helm-forced"] = (*commitTest).releaseAfterForce
@@ -111,7 +127,7 @@ func (c *commitTest) releaseGatewayPolicy(tool string) {
 	c.run(`enroll; write_policy "$(on Gateway waypoint)"; cp -r templates first; `+tool, 0)
 	c.await("cart", enforced)
 	c.run("own cart", 2, "add Gateway cart-waypoint to the targetRefs")
-	c.run(`write_policy "$(on Gateway 'waypoint}, {kind: Gateway, group: gateway.networking.k8s.io, name: cart-waypoint')"; `+tool, 0)
+	c.run(`write_policy "`+bothGateways+`"; `+tool, 0)
 }
 
 // revertAfterMove deploys the unchanged manifests after a move, then the commit, and
@@ -124,6 +140,35 @@ func (c *commitTest) revertAfterMove(tool string) {
 	c.commit("own cart --canary 100%")
 	c.run(tool+"; cp first/* templates; "+tool, 0)
 	c.expectLabels("", "", "")
+	c.await("cart", enforced)
+}
+
+// revertFixes deploys what apply asks for, and moves the Service without a commit. It
+// deploys the same manifests again, and after another move the first ones.
+func (c *commitTest) revertFixes(tool string) {
+	const old, own = "cluster.local/ns/$NS/sa/waypoint", "cluster.local/ns/$NS/sa/cart-waypoint"
+	c.run(`enroll; write_policy "$(on Gateway waypoint)"; admit `+old+`; cp -r templates ../$NS-first; `+tool, 0)
+	c.await("cart", enforced)
+	c.run("own cart", 2, "add Gateway cart-waypoint to the targetRefs", "in the manifest of AuthorizationPolicy pods",
+		`give Service cart the label istio.io/use-waypoint=waypoint and the annotation istio.io/use-waypoint-canary-weight="0"`)
+	c.run(`write_policy "`+bothGateways+`"; admit "`+old+`, `+own+`"; pin; `+tool, 0)
+	c.run("own cart", 0)
+	c.expectLabels("cart-waypoint", "", "")
+	c.await("cart", enforced)
+	c.run(tool+"; w status waypoint --wait 1m", 0, "Service cart uses the waypoint")
+	c.await("cart", enforced)
+	c.run("own cart; cp ../$NS-first/* templates; "+tool, 0)
+	c.expectLabels("", "", "")
+	c.await("cart", enforced)
+}
+
+// uncommittedTarget adds the new Gateway to a policy only in the cluster.
+func (c *commitTest) uncommittedTarget(tool string) {
+	const risk, promote = "whose next sync would undo that", "w canary 100% --service-account cart --verify 0 --yes"
+	c.run(`enroll; write_policy "$(on Gateway waypoint)"; `+tool+`; own cart --canary 10% --force`, 0)
+	c.run("w status cart-waypoint", 1, risk)
+	c.run(promote, 2, risk)
+	c.run(`write_policy "`+bothGateways+`"; `+tool+"; "+promote+"; w status cart-waypoint --wait 1m", 0)
 	c.await("cart", enforced)
 }
 

@@ -59,8 +59,11 @@ These checks cover every namespace that uses the waypoint:
                  Service has the policies of its other waypoint, required tokens
                  are verified, the waypoint hides no client that the pods deny,
                  it has a policy for pods that restrict their clients (only a
-                 warning), no rule with HTTP attributes closes a TCP port, and
-                 no EnvoyFilter is skipped because of its match`,
+                 warning), no rule with HTTP attributes closes a TCP port, no
+                 EnvoyFilter is skipped because of its match, and no policy
+                 names the waypoint in the cluster but not in its manifest
+  bypass         the pods of a Service with a policy deny connections that
+                 bypass the waypoint (only a warning)`,
 		Example: `  waypoint status cart-waypoint -n shop
   waypoint status -n shop --wait 2m
   waypoint status -A

@@ -54,11 +54,23 @@ var otherProtocols = map[string]uint16{
 	"redis": 6379, "smtp": 25, "zookeeper": 2181,
 }
 
+// httpPurposes has the words in port names that stand for a use of HTTP.
+var httpPurposes = []string{
+	"api", "exporter", "health", "healthz", "http", "metrics", "monitoring", "prom", "prometheus", "rest", "ui", "web", "webhook",
+}
+
 // IsLikelyTCP reports whether the number of a sniffed port, or its name or
 // appProtocol in declared, belongs to a well-known protocol other than HTTP.
+// A name that stands for a use of HTTP, such as "metrics", outweighs the number.
 func IsLikelyTCP(number uint16, declared string) bool {
-	// A name such as "postgres-exporter" is not that of the protocol.
-	_, isNamed := otherProtocols[strings.ToLower(declared)]
+	declared = strings.ToLower(declared)
+	for word := range strings.SplitSeq(declared, "-") {
+		if slices.Contains(httpPurposes, word) {
+			return false
+		}
+	}
+	// A name such as "postgres-admin" is not that of the protocol.
+	_, isNamed := otherProtocols[declared]
 	wellKnownPorts := slices.AppendSeq(slices.Clone(neverSniffedPorts), maps.Values(otherProtocols))
 	return isNamed || slices.Contains(wellKnownPorts, number)
 }

@@ -2,7 +2,10 @@ package rollout
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
 // This file interprets the canary labels as istiod does.
@@ -42,6 +45,23 @@ func (sn *Snapshot) shareOf(o *kubeObject, w waypointRef) (percent int, uses boo
 		return percent, true
 	}
 	return 0, false
+}
+
+// hostsWithCanary returns a function that reports whether the Service or ServiceEntry
+// with a given host has a canary. Its weight does not matter, because open connections
+// outlast a change of that.
+func (sn *Snapshot) hostsWithCanary() func(host string) bool {
+	var split []istio.Object
+	for _, n := range sn.namespaces() {
+		for _, o := range slices.Concat(n.Services, n.entries) {
+			if canary, _ := declaredCanary(&o, &n.Namespace); canary != noWaypoint {
+				split = append(split, o.destination())
+			}
+		}
+	}
+	return func(host string) bool {
+		return slices.ContainsFunc(split, func(d istio.Object) bool { return sn.hasHost(d, host) })
+	}
 }
 
 // canaryOf returns the canary waypoint of the object with the given key in s,

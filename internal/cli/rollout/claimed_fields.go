@@ -55,7 +55,8 @@ func (sn *Snapshot) withClaims(w waypointRef, steps []KubectlStep) []KubectlStep
 
 // releaseHoldsPolicyOf reports whether the Helm release of o has a policy or an
 // extension that follows traffic from another Gateway to the waypoint w. A rollback of
-// the release can remove that target, so it must move o back as well.
+// the release can remove that target, so it must move o back as well, even if the
+// manifest of o lacks the label that [comparison.addLabelsToPin] asks for.
 func (sn *Snapshot) releaseHoldsPolicyOf(o *kubeObject, w waypointRef) bool {
 	isOtherGateway := func(r targetRef) bool { return r.Kind == "Gateway" && r.Name != w.name }
 	return o.helmRelease() != "" && slices.ContainsFunc(slices.Concat(sn.policies, sn.extensionResources), func(p kubeObject) bool {

@@ -49,7 +49,11 @@ var commitPolicies = [][]string{
 		"targetRefs: [{SERVICE: cart}], ONLY_GET",
 		"targetRefs: [{GATEWAY: own}], action: DENY, rules: [{to: [{operation: {ports: ['80'], methods: [PUT]}}]}]",
 	},
+	{"targetRefs: [{SERVICE: cart}], ONLY_GET", cartAdmitsWaypoint},
 }
+
+// cartAdmitsWaypoint is the policy with which the security guide prevents a bypass.
+const cartAdmitsWaypoint = "selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {principals: [" + principalPrefix + "waypoint]}}]}]"
 
 func pickOne[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
 
@@ -82,6 +86,65 @@ func TestCommittedOutputIsComplete(t *testing.T) {
 	if stopped > cases/3 {
 		t.Error("too few flows were checked: want at most a third to stop")
 	}
+}
+
+// TestFixesSurviveDeploymentAndRevert follows the fixes of a move with each tool. The
+// next deployment and its revert must change no decision, before the commit or after it.
+func TestFixesSurviveDeploymentAndRevert(t *testing.T) {
+	t.Parallel()
+	const onGateway = "targetRefs: [{GATEWAY: waypoint}], ONLY_GET"
+	layouts := [][]string{
+		{onGateway},
+		{"targetRefs: [{SERVICE: cart}], ONLY_GET", cartAdmitsWaypoint},
+		{onGateway, cartAdmitsWaypoint},
+	}
+	commands := []string{"apply own cart 100", "apply own cart 10", "canary chart cart 100", "apply own cart 100 all"}
+	random := rand.New(rand.NewPCG(1, 0))
+	for _, tool := range allTools {
+		for i := range len(layouts) * len(commands) {
+			policies, command := layouts[i/len(commands)], commands[i%len(commands)]
+			labeled := pickOne(random, "namespace", "namespace", "services")
+			t.Run(fmt.Sprint(tool.name, "/", i), func(t *testing.T) {
+				t.Parallel()
+				t.Logf("labeled: %s; policies: %q\n$ %s", labeled, policies, command)
+				c := &commitCase{repository: newShop(t, tool, tool, labeled), apps: tool}
+				c.writeChart("chart")
+				if strings.HasSuffix(command, " all") {
+					c.write(tool, "label Gateway shop/waypoint istio.io/waypoint-for=all")
+					c.write(tool, "label Namespace /shop istio.io/use-waypoint=waypoint")
+				}
+				for n, spec := range policies {
+					c.write(tool, "patch AuthorizationPolicy shop/p%d {spec: {%s}}", n, spec)
+				}
+				c.checkMoveAndRevert(command)
+			})
+		}
+	}
+}
+
+// checkMoveAndRevert runs a command that changes no decision.
+func (c *commitCase) checkMoveAndRevert(command string) {
+	start := c.sync().clone()
+	check := func(event string) {
+		c.expectSameAccess(event, start, c.repository)
+		c.expectSameAccess(event+" and a deployment", start, c.clone().sync())
+		reverted := c.clone()
+		reverted.manifests = start.manifests
+		c.expectSameAccess(event+" and a revert", start, reverted.sync())
+	}
+	p, ok := c.planWithFixes(command)
+	if !ok || len(p.Unsafe) > 0 {
+		c.t.Fatalf("the command stops after its fixes: %v %q", p.err, p.Unsafe)
+	}
+	check("the fixes")
+	c.execute(p)
+	if words := strings.Fields(command); c.shareOf("cart", words[1]) != words[3] {
+		c.t.Fatalf("the waypoint gets %s%% of cart, want %s%%", c.shareOf("cart", words[1]), words[3])
+	}
+	check("the move")
+	c.commit(c.apps, p.toCommit...)
+	c.sync()
+	check("the commit")
 }
 
 // A commitCase is a repository whose owner does what the commands say.
@@ -125,7 +188,10 @@ func (c *commitCase) runFlow(flow []string) bool {
 var (
 	targetFixPattern = regexp.MustCompile(`^add Gateway (\S+) to the targetRefs in the manifest of AuthorizationPolicy (\S+),`)
 	moveFixPattern   = regexp.MustCompile(`^move (\w+) (\S+) off the waypoint in its manifest`)
-	forceFixPattern  = regexp.MustCompile(`^if nothing else is unsafe, pass --force`)
+	admitFixPattern  = regexp.MustCompile(`^add the principal (\S+) beside (\S+) in the manifest of AuthorizationPolicy (\S+),`)
+	pinFixPattern    = regexp.MustCompile(
+		`^in the same deployment, give (the pods of )?(\w+) (\S+) the label (\S+)=([^ ,]+)(?: and the annotation (\S+)=("\d+"))?,`)
+	forceFixPattern = regexp.MustCompile(`^if nothing else is unsafe, pass --force`)
 )
 
 // planWithFixes deploys the fixes of a command until it may run.
@@ -143,15 +209,14 @@ func (c *commitCase) planWithFixes(command string) (p commandPlan, ok bool) {
 			return p, true
 		}
 		before := c.clone()
-		c.addTargets(p.Fixes)
-		for _, fix := range p.Fixes {
+		for _, fix := range c.editManifests(p.Fixes) {
 			if m := moveFixPattern.FindStringSubmatch(fix); m != nil {
 				c.moveOff(m[1], m[2], p)
 				if _, gateway, ok := strings.Cut(fix, "a manifest for Gateway "); ok {
 					key := "Gateway shop/" + gateway
 					c.commit(c.apps, ManifestChange{Object: key, Patch: c.live.object(key).gatewayManifest()})
 				}
-			} else if strings.Contains(fix, "manifest") && !targetFixPattern.MatchString(fix) {
+			} else if strings.Contains(fix, "manifest") || strings.HasPrefix(fix, "kubectl") {
 				c.t.Fatalf("the test cannot check the fix %q", fix)
 			}
 		}
@@ -187,18 +252,34 @@ func (c *commitCase) moveOff(kind, name string, p commandPlan) {
 	}
 }
 
-// addTargets edits the manifests of the policies that the matching lines name.
-func (c *commitCase) addTargets(lines []string) {
-	for _, line := range lines {
-		m := targetFixPattern.FindStringSubmatch(line)
-		if m == nil {
-			continue
+// editManifests follows the fixes that spell out their edit, and returns the others.
+func (c *commitCase) editManifests(fixes []string) (others []string) {
+	for _, fix := range fixes {
+		if m := targetFixPattern.FindStringSubmatch(fix); m != nil {
+			c.addTarget("AuthorizationPolicy shop/"+m[2], m[1])
+		} else if m := admitFixPattern.FindStringSubmatch(fix); m != nil {
+			key, added, existing := "AuthorizationPolicy shop/"+m[3], encodeJSON(m[1]), encodeJSON(m[2])
+			c.manifests[key] = c.parse(strings.ReplaceAll(encodeJSON(c.manifests[key]), existing, existing+","+added))
+		} else if m := pinFixPattern.FindStringSubmatch(fix); m != nil {
+			key, metadata := objectKey(m[2], "shop", m[3]), "metadata"
+			if m[1] != "" {
+				metadata = "spec|template|metadata"
+			}
+			c.manifests[key] = withField(c.manifests[key], metadata+"|labels|"+m[4], encodeJSON(m[5]))
+			if m[6] != "" {
+				c.manifests[key] = withField(c.manifests[key], metadata+"|annotations|"+m[6], m[7])
+			}
+		} else {
+			others = append(others, fix)
 		}
-		key, gateway := "AuthorizationPolicy shop/"+m[2], m[1]
-		if policy := c.manifests.object(key); !policy.targetsGateway(gateway) {
-			targets := append(policy.targetRefs(), gatewayTarget(gateway))
-			c.manifests[key] = withField(c.manifests[key], "spec|targetRefs", encodeJSON(targets))
-		}
+	}
+	return others
+}
+
+func (c *commitCase) addTarget(key, gateway string) {
+	if policy := c.manifests.object(key); !policy.targetsGateway(gateway) {
+		targets := append(policy.targetRefs(), gatewayTarget(gateway))
+		c.manifests[key] = withField(c.manifests[key], "spec|targetRefs", encodeJSON(targets))
 	}
 }
 
@@ -242,6 +323,18 @@ func (c *commitCase) expectSameDecisions(event string, want, got *repository) {
 		if was.allows(r) != is.allows(r) || !slices.Equal(was.waypoints(r), is.waypoints(r)) {
 			c.t.Fatalf("after %s, %+v is allowed = %v at the waypoints %q, want %v at %q",
 				event, r, is.allows(r), is.waypoints(r), was.allows(r), was.waypoints(r))
+		}
+	}
+}
+
+// expectSameAccess checks that each waypoint that gets requests decides them as in want.
+func (c *commitCase) expectSameAccess(event string, want, got *repository) {
+	was, is := newOracle(want.live), newOracle(got.live)
+	for _, r := range was.requests() {
+		for _, waypoint := range is.waypointsInUse(r) {
+			if isAllowed := is.allowsThrough(r, waypoint); isAllowed != was.allows(r) {
+				c.t.Fatalf("after %s, %+v is allowed = %v at the waypoint %q", event, r, isAllowed, waypoint)
+			}
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"sigs.k8s.io/yaml"
@@ -17,8 +18,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
-// This file finds out which waypoints the manifest of a live object names. The live
-// labels do not show that, because a command may have changed them since the last sync.
+// This file finds out what the manifest of a live object says. The object itself does
+// not show that, because a command or a user may have changed it since the last sync.
 
 // These annotations name the Helm release of an object.
 const (
@@ -26,24 +27,42 @@ const (
 	helmNamespaceAnnotation = "meta.helm.sh/release-namespace"
 )
 
+// deployedManifest returns the manifest from which o was last deployed. It returns nil
+// if the tool keeps none, as with server-side apply, and an error if it cannot read a
+// Helm release.
+func (sn *Snapshot) deployedManifest(o *kubeObject) (jsonObject, error) {
+	switch {
+	case o.helmRelease() != "":
+		return sn.releasedManifest(o)
+	case o.isAppliedServerSide():
+		return nil, nil // any record of client-side apply is outdated
+	}
+	return o.lastApplied(), nil
+}
+
+// releasedManifest returns the manifest of o in its Helm release, or nil if that lacks o.
+func (sn *Snapshot) releasedManifest(o *kubeObject) (jsonObject, error) {
+	objects, err := sn.readRelease(o.helmRelease())
+	// By default, Flux stores a release beside its HelmRelease, wherever it installs it.
+	if namespace := o.Metadata.Labels["helm.toolkit.fluxcd.io/namespace"]; err != nil && namespace != "" {
+		objects, err = sn.readRelease(namespace + "/" + o.Metadata.Annotations[helmReleaseAnnotation])
+	}
+	for _, m := range objects {
+		namespace := cmp.Or(stringAt(m, "metadata", "namespace"), o.namespace())
+		if m["kind"] == o.Kind && stringAt(m, "metadata", "name") == o.Metadata.Name && namespace == o.namespace() {
+			return m, nil
+		}
+	}
+	return nil, err
+}
+
 // manifestWaypoints returns the waypoints that the labels in the deployed manifest
 // of o name. That includes "none". It returns an error if it cannot read a Helm release.
 func (sn *Snapshot) manifestWaypoints(o *kubeObject) ([]string, error) {
 	if o.helmRelease() != "" && !o.isAppliedServerSide() {
 		// Helm 3 does not come to own a label that is set already.
-		objects, err := sn.readRelease(o.helmRelease())
-		// By default, Flux stores a release beside its HelmRelease, wherever it installs it.
-		if namespace := o.Metadata.Labels["helm.toolkit.fluxcd.io/namespace"]; err != nil && namespace != "" {
-			objects, err = sn.readRelease(namespace + "/" + o.Metadata.Annotations[helmReleaseAnnotation])
-		}
-		i := slices.IndexFunc(objects, func(m jsonObject) bool {
-			namespace := cmp.Or(stringAt(m, "metadata", "namespace"), o.namespace())
-			return m["kind"] == o.Kind && stringAt(m, "metadata", "name") == o.Metadata.Name && namespace == o.namespace()
-		})
-		if i < 0 {
-			return nil, err
-		}
-		return labeledWaypoints(objects[i], o.namespace(), anyLabel), nil
+		manifest, err := sn.releasedManifest(o)
+		return labeledWaypoints(manifest, o.namespace(), anyLabel), err
 	}
 	if list, isRecorded := o.recordedWaypoints(); isRecorded {
 		return list, nil
@@ -108,20 +127,32 @@ func (o *kubeObject) helmRelease() string {
 // documentSeparator matches the start of a YAML document.
 var documentSeparator = regexp.MustCompile(`(?m)^---(\s|$)`)
 
-// readHelmRelease returns the objects in the deployed revision of a Helm release,
-// whose name has the form NAMESPACE/NAME. Helm keeps each revision in a Secret.
+// A releaseSecret holds one revision of a Helm release.
+type releaseSecret struct {
+	Metadata struct{ Labels struct{ Version string } }
+	Data     struct{ Release []byte }
+}
+
+func (s releaseSecret) revision() int {
+	n, _ := strconv.Atoi(s.Metadata.Labels.Version) // Helm always sets it
+	return n
+}
+
+// readHelmRelease returns the objects in the latest revision of a Helm release, whose
+// name has the form NAMESPACE/NAME. That revision may have failed, because Helm leaves
+// its objects in place after a timeout.
 func readHelmRelease(ctx context.Context, k kubectl.Command, release string) (objects []jsonObject, err error) {
 	namespace, name, _ := strings.Cut(release, "/")
-	var secrets struct {
-		Items []struct{ Data struct{ Release []byte } }
-	}
-	if err := k.Get(ctx, &secrets, "secrets", "-n", namespace, "-l", "owner=helm,status=deployed,name="+name); err != nil {
+	var secrets struct{ Items []releaseSecret }
+	selector := "owner=helm,status notin (superseded,uninstalled),name=" + name
+	if err := k.Get(ctx, &secrets, "secrets", "-n", namespace, "-l", selector); err != nil {
 		return nil, err
 	}
-	if len(secrets.Items) != 1 {
-		return nil, fmt.Errorf("found %d Secrets with a deployed revision", len(secrets.Items))
+	if len(secrets.Items) == 0 {
+		return nil, fmt.Errorf("namespace %s has no Secret for it", namespace)
 	}
-	record, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(secrets.Items[0].Data.Release)))
+	latest := slices.MaxFunc(secrets.Items, func(a, b releaseSecret) int { return a.revision() - b.revision() })
+	record, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(latest.Data.Release)))
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"encoding/base64"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -15,12 +16,15 @@ import (
 // releaseSecrets returns a kubectl that lists a Secret of Helm for each manifest.
 func releaseSecrets(t *testing.T, manifests ...string) kubectl.Command {
 	var items []jsonObject
-	for _, manifest := range manifests {
+	for i, manifest := range manifests {
 		var record bytes.Buffer
 		w := gzip.NewWriter(&record)
 		testutil.Must(w.Write([]byte(encodeJSON(jsonObject{"manifest": manifest}))))
 		testutil.NoError(t, w.Close())
-		items = append(items, jsonObject{"data": jsonObject{"release": base64.StdEncoding.AppendEncode(nil, record.Bytes())}})
+		items = append(items, jsonObject{
+			"metadata": jsonObject{"labels": jsonObject{"version": strconv.Itoa(9 + i)}},
+			"data":     jsonObject{"release": base64.StdEncoding.AppendEncode(nil, record.Bytes())},
+		})
 	}
 	return kubectl.Command{"sh", "-c", `printf %s "$0"`, encodeJSON(jsonObject{"items": items})}
 }
@@ -53,13 +57,22 @@ items: [{kind: Service}]
 	}
 
 	for want, k := range map[string]kubectl.Command{
-		"found 0 Secrets":   releaseSecrets(t),
+		"has no Secret":     releaseSecrets(t),
 		"is not valid YAML": releaseSecrets(t, "---\n# Source: a\npassword: *hunter2"),
 	} {
 		_, err := readHelmRelease(t.Context(), k, "shop/app")
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("got error %v, want %q without the password", err, want)
 		}
+	}
+}
+
+// After a timeout, a release has a failed revision beside the deployed one, or alone.
+func TestLatestRevisionOfReleaseIsRead(t *testing.T) {
+	objects, err := readHelmRelease(t.Context(), releaseSecrets(t, "kind: Old", "kind: New"), "shop/app")
+	testutil.NoError(t, err)
+	if len(objects) != 1 || objects[0]["kind"] != "New" {
+		t.Errorf("got %v, want the object of revision 10", objects)
 	}
 }
 

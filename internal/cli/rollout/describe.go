@@ -50,3 +50,12 @@ func oneLine(err error) string {
 	}
 	return strings.Join(strings.Fields(text), " ")
 }
+
+// describeObjectFrom returns the kind and name of o, and its namespace if that is not
+// the given one.
+func describeObjectFrom(namespace string, o *kubeObject) string {
+	if o.namespace() != namespace && o.Kind != "Namespace" {
+		return describeObject(o) + " in namespace " + o.namespace()
+	}
+	return describeObject(o)
+}

@@ -18,7 +18,8 @@
 //     The last state must also keep the old waypoint's settings (losses.go) and
 //     held requests (held_pods.go), and pass status (predicted_status.go). Anything
 //     else is unsafe, and needs --force. So is an edit whose undoing by the next sync
-//     would open access (next_sync.go).
+//     would open access (next_sync.go), even an earlier one (uncommitted_edits.go).
+//     A fix for an object that a tool deploys edits its manifest (manifest_edits.go).
 //  4. Run and verify. [Snapshot.Run] runs the steps and watches the new waypoint. It
 //     restores the labels if requests fail because of the move (verify.go).
 //

@@ -96,8 +96,12 @@ func (c *comparison) addIdentityFix(n *Snapshot, d istio.Object, from, to string
 		addOnce(&c.Fixes, "the pods of %s must treat the principal %s like %s, but that %s", d, to, from, risk)
 		return
 	}
-	for i := range patches {
-		addOnce(&c.Fixes, "%s", patches[i].ShellCommand(c.kubectl))
+	for _, patch := range patches {
+		if patch.target.knownManager() == "" {
+			addOnce(&c.Fixes, "%s", patch.ShellCommand(c.kubectl))
+			continue
+		}
+		c.addManifestFix(manifestEdit{object: patch.target, action: "add the principal " + to + " beside " + from})
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
@@ -111,6 +112,21 @@ func (r *StatusReport) checkEnvoyFilterVersions(sn *Snapshot, proxies []*proxySt
 			}
 		}
 	}
+}
+
+// adviseVersion says how to make the pods of the Gateway o report the given version.
+func (o *kubeObject) adviseVersion(k kubectl.Command, version string) string {
+	g := o.podSettings()
+	if o.knownManager() == "" || o.isManualGateway() {
+		return g.PinCommand(k, version)
+	}
+	path := []string{"metadata", "annotations"}
+	if g.Spec.Infrastructure.Annotations != nil {
+		path = []string{"spec", "infrastructure", "annotations"}
+	}
+	value := envoyfilter.Pin(g.PodAnnotations()[envoyfilter.PinAnnotation], version)
+	edit := patchStep(o, nestJSONUnderPath(path, jsonObject{envoyfilter.PinAnnotation: value}))
+	return edit.adviseEdit(k)
 }
 
 // checkGracePeriod warns if Kubernetes kills a stopping replica before it has

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
 // This file finds the edits of a plan that are unsafe because the next sync by Helm,
@@ -25,14 +27,13 @@ func (c *comparison) addSyncLosses(steps []KubectlStep) {
 				describeObject(o), o.manager(), c.waypoint)
 			// If a decision changes, the new target itself may be the cause.
 			if len(c.blocked) == 0 || c.cluster.riskOfAdvice(c.waypoint, []KubectlStep{step}, "") == "" {
-				addOnce(&c.Fixes, "add Gateway %s to the targetRefs in the manifest of %s, deploy it, and run the command again: "+
-					"{group: gateway.networking.k8s.io, kind: Gateway, name: %[1]s}", c.waypoint.name, describeObject(o))
+				c.addManifestFix(targetEdit(o, c.waypoint))
 			}
 		case o.Kind == "Gateway" && c.needsNewTrafficType(o, stringAt(patch, "metadata", "labels", waypointForLabel)):
 			addOnce(&c.Unsafe, "%s is managed by %s, whose next sync would stop it from handling the traffic that moves to it",
 				describeObject(o), o.manager())
-			addOnce(&c.Fixes, "set the label %s=%s in the manifest of %s, deploy it, and run the command again",
-				waypointForLabel, stringAt(patch, "metadata", "labels", waypointForLabel), describeObject(o))
+			trafficType := stringAt(patch, "metadata", "labels", waypointForLabel)
+			c.addManifestFix(manifestEdit{object: o, action: "set the label " + waypointForLabel + "=" + trafficType})
 		case stringAt(patch, "metadata", "labels", useWaypointLabel) == c.waypoint.name && c.oldLabelDropsPolicy(o):
 			addOnce(&c.Unsafe, "%s is managed by %s, whose next sync would set %s=%s again and so bypass policies of waypoint %s",
 				describeObject(o), o.manager(), useWaypointLabel, o.Metadata.Labels[useWaypointLabel], c.waypoint)
@@ -40,6 +41,26 @@ func (c *comparison) addSyncLosses(steps []KubectlStep) {
 			addOnce(&c.Fixes, "if nothing else is unsafe, pass --force, and commit the printed change to %s before the next sync",
 				describeObject(o))
 		}
+	}
+}
+
+// addUncommittedEdits reports the policies that the next sync would stop from covering
+// the waypoint, if the plan sends traffic there.
+func (c *comparison) addUncommittedEdits() {
+	if !slices.ContainsFunc(c.moves, func(m move) bool { return m.to == c.waypoint }) {
+		return
+	}
+	model, err := c.model(c.today, thisSide)
+	if err != nil {
+		return // the comparison has reported it
+	}
+	edits, unknown := c.cluster.findUncommittedEdits(c.waypoint, identityOf(model, c.waypoint))
+	for _, e := range edits {
+		addOnce(&c.Unsafe, "%s", e.risk)
+		c.addManifestFix(e.manifestEdit)
+	}
+	for _, u := range unknown {
+		addOnce(&c.NotChecked, "%s: %s", u.what, oneLine(u.err))
 	}
 }
 
@@ -80,8 +101,11 @@ func (c *comparison) addRestoredLabels(steps []KubectlStep) {
 		if err != nil && c.mayHaveUsedWaypoint(&o) {
 			addOnce(&c.Unsafe, "the manifest of %s may name the deleted waypoint %s, and Helm release %s cannot be read: %s",
 				describeObject(&o), c.waypoint, o.helmRelease(), oneLine(err))
-			addOnce(&c.Fixes, `use an account that may list the release's Secrets, or pass --force if "helm get manifest" does not name %s in a label`,
-				c.waypoint.name)
+			fix := `pass --force if "helm get manifest" does not name ` + c.waypoint.name + " in a label"
+			if kubectl.IsForbidden(err) {
+				fix = "use an account that may list the release's Secrets, or " + fix
+			}
+			addOnce(&c.Fixes, "%s", fix)
 		}
 		if !slices.Contains(inManifest, c.waypoint.String()) {
 			continue

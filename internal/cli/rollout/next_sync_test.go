@@ -11,21 +11,22 @@ import (
 
 func TestSyncThatWouldDropPolicyIsUnsafe(t *testing.T) {
 	owner := func(manager, operation, field string) string {
-		return `"managedFields":[{"manager":"` + manager + `","operation":"` + operation + `","fieldsV1":{"f:` + field + `":{}}}]`
+		return `"managedFields":[{"manager":"` + manager + `","operation":"` + operation + `","fieldsV1":{"f:` + field + `":{"f:targetRefs":{}}}}]`
 	}
+	record := encodeJSON(`{"spec":{"targetRefs":[{"kind":"Gateway","name":"second"}]}}`)
 	const unsafe = "whose next sync would stop it from applying at waypoint shop/second"
 	for metadata, want := range map[string]string{
-		owner("helm", "Update", "spec"):                             unsafe,
-		owner("argocd-controller", "Update", "spec"):                unsafe,
-		owner("deployer", "Apply", "spec"):                          unsafe,
-		owner("kubectl", "Apply", "spec"):                           unsafe,
-		`"labels":{"kustomize.toolkit.fluxcd.io/name":"a"}`:         unsafe,
-		`"annotations":{"` + lastAppliedAnnotation + `":"{}"}`:      unsafe,
-		owner("kubectl-create", "Update", "spec"):                   "",
-		owner("istioctl", "Apply", "spec"):                          "",
-		owner("pilot-discovery", "Apply", "status"):                 "",
-		owner(`autoscaler","subresource":"scale`, "Update", "spec"): "",
-		`"labels":{"app.kubernetes.io/instance":"a"}`:               "",
+		owner("helm", "Update", "spec"):                                  unsafe,
+		owner("argocd-controller", "Update", "spec"):                     unsafe,
+		owner("deployer", "Apply", "spec"):                               unsafe,
+		owner("kubectl", "Apply", "spec"):                                unsafe,
+		`"labels":{"kustomize.toolkit.fluxcd.io/name":"a"}`:              unsafe,
+		`"annotations":{"` + lastAppliedAnnotation + `":` + record + `}`: unsafe,
+		owner("kubectl-create", "Update", "spec"):                        "",
+		owner("istioctl", "Apply", "spec"):                               "",
+		owner("pilot-discovery", "Apply", "status"):                      "",
+		owner(`autoscaler","subresource":"scale`, "Update", "spec"):      "",
+		`"labels":{"app.kubernetes.io/instance":"a"}`:                    "",
 	} {
 		for _, targets := range [][]string{{"waypoint"}, {"waypoint", "second"}} {
 			policy := strings.Replace(gatewayPolicy("a", onlyGET, targets...), `"shop"`, `"shop",`+metadata, 1)
@@ -124,14 +125,14 @@ func TestUncommittedLabelIsNotFromManifest(t *testing.T) {
 	}
 }
 
-// TestRollbackBeforeCommit releases the fix that apply asks for, moves the Service, and
-// returns to the release before the fix.
+// TestRollbackBeforeCommit releases a new target without the Service's label, moves the
+// Service, and returns to the previous release.
 func TestRollbackBeforeCommit(t *testing.T) {
 	for _, command := range []string{"apply own cart 100", "apply own cart 10"} {
 		c := &commitCase{repository: newShop(t, helm4, helm4, "namespace"), apps: helm4}
 		c.write(helm4, "patch AuthorizationPolicy shop/read {spec: {targetRefs: [{GATEWAY: waypoint}], ONLY_GET}}")
 		start := c.sync().clone()
-		c.addTargets(c.plan(command).Fixes)
+		c.addTarget("AuthorizationPolicy shop/read", "own")
 		c.sync().mustRun(command)
 		expectLine(t, command+", then delete", c.plan("delete own").Unsafe, "")
 		c.manifests = start.manifests

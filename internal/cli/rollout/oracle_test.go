@@ -112,12 +112,22 @@ func (all oracle) waypoints(r oracleRequest) []string {
 
 // allows reports whether r succeeds through one of its waypoints.
 func (all oracle) allows(r oracleRequest) bool {
-	return slices.ContainsFunc(all.waypoints(r), func(w string) bool {
-		if w == "" {
-			return all.podsAdmit(r, r.client)
-		}
-		return all.waypointAllows(r, w) && all.podsAdmit(r, w)
-	})
+	return slices.ContainsFunc(all.waypoints(r), func(w string) bool { return all.allowsThrough(r, w) })
+}
+
+// waypointsInUse is like waypoints, but leaves out a canary without a weight.
+func (all oracle) waypointsInUse(r oracleRequest) []string {
+	if weight := all[r.kind+" "+r.name].Metadata.Annotations["istio.io/use-waypoint-canary-weight"]; weight == "" || weight == "0" {
+		return all.waypoints(r)[:1]
+	}
+	return all.waypoints(r)
+}
+
+func (all oracle) allowsThrough(r oracleRequest, waypoint string) bool {
+	if waypoint == "" {
+		return all.podsAdmit(r, r.client)
+	}
+	return all.waypointAllows(r, waypoint) && all.podsAdmit(r, waypoint)
 }
 
 func (all oracle) waypointAllows(r oracleRequest, waypoint string) bool {

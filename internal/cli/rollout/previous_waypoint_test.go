@@ -29,7 +29,7 @@ func policyStatus(sn *Snapshot, gateway string) (failed, warnings []string) {
 	r := &StatusReport{Namespace: "shop", Gateway: gateway}
 	loaded := &loadedPolicies{enforced: map[string]bool{"shop/a": true, "shop/b": true}}
 	r.checkPolicies(sn, []*proxyStatus{{ready: true, policies: loaded}})
-	for _, c := range r.Checks {
+	for _, c := range checksExceptBypass(r) {
 		switch c.Result {
 		case Failed:
 			failed = append(failed, c.Message)

@@ -152,9 +152,7 @@ func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport,
 		sn.readEnvoyFilters = func() (envoyfilter.Set, error) {
 			return envoyfilter.Read(ctx, k, &sn.istio, here.namespace)
 		}
-		r.checkEnvoyFilterVersions(sn, r.proxies, func(version string) string {
-			return g.podSettings().PinCommand(k, version)
-		})
+		r.checkEnvoyFilterVersions(sn, r.proxies, func(version string) string { return g.adviseVersion(k, version) })
 	}
 	return r, ctx.Err()
 }
@@ -327,9 +325,10 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 		r.addCheck("image", Warning, "the Gateway's "+proxyImageAnnotation+" annotation has no effect",
 			"istiod does not manage this Deployment. Set the image in the Helm values.")
 	case isOverriddenByDefault && d.isRolledOut():
+		removal := annotateStep(g, jsonObject{proxyImageAnnotation: nil})
 		r.addCheck("image", Warning,
 			fmt.Sprintf("%s overrides the Gateway's image %s, which would return without it", w.defaultImageSource, annotated),
-			"Removing the annotation restarts the waypoint. Run: "+r.kubectl.CommandLine(g.command("annotate", proxyImageAnnotation+"-")...))
+			"Remove the annotation, which restarts the waypoint: "+removal.adviseEdit(r.kubectl))
 	case !g.isManualGateway() && isUnrequested && !parametersMaySetImage:
 		hint := "If this persists, check istiod's log, and that neither the class's default ConfigMap nor the Gateway's parametersRef sets an image."
 		if annotated != "" && !strings.Contains(annotated, "/") {
@@ -349,9 +348,4 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 
 // describe returns the kind and name of o, and its namespace if that is not the
 // waypoint's.
-func (r *StatusReport) describe(o *kubeObject) string {
-	if o.namespace() != r.Namespace && o.Kind != "Namespace" {
-		return describeObject(o) + " in namespace " + o.namespace()
-	}
-	return describeObject(o)
-}
+func (r *StatusReport) describe(o *kubeObject) string { return describeObjectFrom(r.Namespace, o) }

@@ -79,8 +79,8 @@ func (sn *Snapshot) podsOutsideAmbientMesh(pods []*kubeObject) (withSidecars, ot
 func (r *StatusReport) checkAmbientEnrollment(sn *Snapshot, backends, clients []*kubeObject) {
 	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
 	if sn.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
-		hint = "Enroll the namespace: " +
-			r.kubectl.CommandLine("label", "namespace", sn.namespaceName(), "--overwrite", dataplaneModeLabel+"=ambient")
+		enrollment := labelStep(&sn.Namespace, jsonObject{dataplaneModeLabel: "ambient"})
+		hint = "Enroll the namespace: " + enrollment.adviseEdit(r.kubectl)
 	}
 	withSidecars, outside := sn.podsOutsideAmbientMesh(backends)
 	if len(outside) > 0 {

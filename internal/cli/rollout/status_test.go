@@ -25,7 +25,7 @@ const healthyShopNamespaceJSON = `
 func formatFailuresAndWarnings(t *testing.T, r *StatusReport) string {
 	t.Helper()
 	var words []string
-	for _, c := range r.Checks {
+	for _, c := range checksExceptBypass(r) {
 		if c.Result != Passed {
 			words = append(words, fmt.Sprint(c.Name, "=", c.Result))
 			if c.Hint == "" {

@@ -63,3 +63,30 @@ func TestPeriodicClientIsNoRegression(t *testing.T) {
 		t.Errorf("unchanged traffic was restored for %d of 20 starting times, want 0", restored)
 	}
 }
+
+// The pooled connections to cart return to whichever waypoint ztunnel chooses.
+func TestClientsOfCanaryMayReconnectElsewhere(t *testing.T) {
+	type routes = []routeTraffic
+	cart := routeTraffic{service: "cart", client: "shop/web", ok: 300}
+	for _, c := range []struct {
+		name          string
+		before, after routes
+		isUndone      bool
+	}{
+		{"the only client leaves", routes{cart}, nil, false},
+		{"a denied client replaces it", routes{cart}, routes{{service: "cart", client: "shop/job", denied: 300}}, false},
+		{"the client is now denied", routes{cart}, routes{{service: "cart", client: "shop/web", denied: 300}}, true},
+		{"a Service without a canary stops", routes{cart, {service: "web", ok: 300}}, nil, true},
+	} {
+		for _, waypoint := range []string{"own", "waypoint"} {
+			shop := newShop(t, byHand, byHand, "namespace")
+			shop.mustRun("apply own cart 10")
+			sn := (&scenario{t: t, objects: shop.live}).snapshot("shop")
+			r := sn.PlanSwitch(waypoint, "a/next", false).newRun(sn.kubectl, SwitchOptions{})
+			r.before, r.after = newSample(c.before), newSample(c.after)
+			if err := r.regression(true); (err != nil) != c.isUndone {
+				t.Errorf("%s, at %s: got %v, want undone = %v", c.name, waypoint, err, c.isUndone)
+			}
+		}
+	}
+}

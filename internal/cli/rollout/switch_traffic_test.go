@@ -128,7 +128,7 @@ func TestTrafficRegression(t *testing.T) {
 		{name: "one failure of a filter", before: cart(1000, 0), after: failing(999, 1, failures.FilterFailed, "trap"), want: Failed},
 		{name: "failures without a baseline", after: failing(50, 50, failures.EndpointError, ""), want: Warning},
 	} {
-		change := trafficChange{newSample(c.before), newSample(c.after), c.filtersDeny}
+		change := trafficChange{before: newSample(c.before), after: newSample(c.after), filtersDeny: c.filtersDeny}
 		change.before[0].earlier = newSample(c.history)[0].tallies
 		switch c.noMetrics {
 		case "before":

@@ -1,0 +1,82 @@
+package rollout
+
+import (
+	"strings"
+	"testing"
+)
+
+// status returns the checks of the named waypoint that concern labels and policies.
+func (r *repository) status(gateway string) string {
+	return (&scenario{t: r.t, objects: r.live, release: r.deployed, version: "1.31.0"}).check("shop", gateway)
+}
+
+// patchLive edits a policy in the cluster, as "kubectl patch" does.
+func (r *repository) patchLive(name, spec string) {
+	patch := r.parse(abbreviations.Replace("spec: {" + spec + "}"))
+	step := patchStep(r.live.object("AuthorizationPolicy shop/"+name), patch)
+	step.target = nil // kubectl comes to own the fields
+	r.execute(commandPlan{steps: []KubectlStep{step}})
+}
+
+func TestEditThatManifestLacksFails(t *testing.T) {
+	t.Parallel()
+	const risk = "whose next sync would undo that"
+	for _, tool := range allTools {
+		for _, c := range []struct{ name, deployed, patched string }{
+			{"target", "targetRefs: [{GATEWAY: waypoint}], ONLY_GET", "targetRefs: [{GATEWAY: waypoint}, {GATEWAY: own}]"},
+			{"principal", cartAdmitsWaypoint, strings.Replace(cartAdmitsWaypoint, "waypoint]", "waypoint, "+principalPrefix+"own]", 1)},
+		} {
+			t.Run(tool.name+"/"+c.name, func(t *testing.T) {
+				r := newShop(t, tool, tool, "namespace")
+				r.write(tool, "patch AuthorizationPolicy shop/p {spec: {%s}}", c.deployed)
+				r.sync().patchLive("p", c.patched)
+				expectLine(t, "a first move", r.plan("apply own cart 10").Unsafe, risk)
+				r.execute(r.plan("apply own cart 10")) // as with --force
+
+				status := r.status("own")
+				if !strings.Contains(status, "failed policy: AuthorizationPolicy p ") || !strings.Contains(status, risk) {
+					t.Errorf("got this status, want a failure for the policy:\n%s", status)
+				}
+				expectLine(t, "a promotion", r.plan("canary own cart 100").Unsafe, risk)
+				expectLine(t, "a rollback", r.plan("canary own cart 0").Unsafe, "")
+
+				r.write(tool, "patch AuthorizationPolicy shop/p {spec: {%s}}", c.patched)
+				if status := r.sync().status("own"); strings.Contains(status, risk) {
+					t.Errorf("got this status after the commit, want no failure:\n%s", status)
+				}
+				r.mustRun("canary own cart 100")
+			})
+		}
+	}
+}
+
+func TestEditOfUnreadableReleaseIsNotChecked(t *testing.T) {
+	r := newShop(t, helm3, helm3, "namespace")
+	r.write(helm3, "patch AuthorizationPolicy shop/p {spec: {targetRefs: [{GATEWAY: waypoint}], ONLY_GET}}")
+	status := func() string {
+		return (&scenario{t: t, objects: r.live, version: "1.31.0"}).check("shop", "waypoint")
+	}
+	const unknown = "not checked: whether the manifest of AuthorizationPolicy p names"
+	r.sync()
+	if got := status(); strings.Contains(got, unknown) {
+		t.Errorf("got this status for a policy that only Helm has written:\n%s", got)
+	}
+	r.patchLive("p", "targetRefs: [{GATEWAY: waypoint}, {GATEWAY: own}]")
+	if got := status(); !strings.Contains(got, unknown) {
+		t.Errorf("got this status for an edited policy, want %q:\n%s", unknown, got)
+	}
+}
+
+func TestAdviceForManagedObjectNamesManifest(t *testing.T) {
+	for tool, want := range map[deployTool]string{
+		byHand:       "kubectl label namespace shop --overwrite istio.io/use-waypoint-canary-",
+		plainKubectl: `merge {"metadata":{"labels":{"istio.io/use-waypoint-canary":null}}} into the manifest of Namespace shop`,
+	} {
+		r := newShop(t, tool, tool, "namespace")
+		r.writeGateway(tool, "own")
+		r.write(tool, "label Namespace /shop istio.io/use-waypoint-canary=own")
+		if err := r.sync().plan("canary own cart 0").err; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got the error %v, want %q", tool.name, err, want)
+		}
+	}
+}
