@@ -248,7 +248,8 @@ func (w *WaypointReport) decide(o ClusterOptions, version *versionChange) {
 	// One of those filters may be what authenticates the requests.
 	if version.isUncertain() {
 		w.Verdict = NotChecked
-		w.Reason = "some EnvoyFilters could not be read; get read access to them and to Istio's ConfigMaps, or pin the version to keep them all in force: " +
+		w.Reason = "some EnvoyFilters could not be read; get read access to them and to Istio's ConfigMaps, " +
+			"or pin the version, also in any manifest of the Gateway, to keep them all in force: " +
 			version.pinCommand()
 		return
 	}

@@ -65,7 +65,7 @@ func (v *versionChange) findings() (out []IncompatibleSetting) {
 			Setting:           "proxyVersion " + c.Expression,
 			ImpactDescription: fmt.Sprintf(effect, cmp.Or(v.from, "(unknown)"), v.to),
 			SourceKubeObjects: []string{"EnvoyFilter " + c.Filter},
-			Action:            "change the expression, or keep the reported version: " + v.pinCommand(),
+			Action:            "change the expression, or keep the reported version, also in any manifest of the Gateway: " + v.pinCommand(),
 		})
 	}
 	return out
@@ -83,6 +83,6 @@ func (v *versionChange) patchedFilterFinding(filter string) IncompatibleSetting 
 		ImpactDescription: fmt.Sprintf("disappears if its EnvoyFilter has a proxyVersion that matches Envoy's version %s but not gowaypoint's %s",
 			v.from, v.to),
 		SourceKubeObjects: []string{"an EnvoyFilter"},
-		Action:            "check the EnvoyFilter's proxyVersion, or keep the reported version: " + v.pinCommand(),
+		Action:            "check the EnvoyFilter's proxyVersion, or keep the reported version, also in any manifest of the Gateway: " + v.pinCommand(),
 	}
 }
