@@ -73,7 +73,8 @@ func (s *PolicySet) adjustFacts(f Facts) Facts {
 	if destination := FactServicePort | FactServiceIP; s.config().IsAtPod && f&destination != 0 {
 		f = f&^destination | FactPodAddress
 	}
-	if mesh := s.config().Mesh; mesh != nil && f&FactHeaders != 0 && slices.ContainsFunc(mesh.ClaimHeaders, s.testsHeader) {
+	mesh := s.config().Mesh
+	if mesh != nil && f&FactHeaders != 0 && slices.ContainsFunc(mesh.ClaimHeaders, s.testsHeader) {
 		f |= FactClaims
 	}
 	return f

@@ -44,17 +44,23 @@ func TestTokenDecidesCodeAndClaimHeaders(t *testing.T) {
 			Log:    slog.New(slog.DiscardHandler),
 			Claims: func(context.Context) (map[string]any, error) { return c.claims, c.err },
 		}
-		checkUser := func(ctx context.Context) error {
+		checkUser := func(ctx context.Context) {
 			if user := strings.Join(metadata.ValueFromIncomingContext(ctx, "x-user"), ","); user != c.user {
 				t.Errorf("%s: the handler sees the user %q, want %q", c.name, user, c.user)
 			}
-			return nil
 		}
 		ctx := incomingContext(tcpPeer(nil), "x-user", "ann")
 		_, unaryErr := o.UnaryServerInterceptor(policies)(ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod},
-			func(ctx context.Context, _ any) (any, error) { return nil, checkUser(ctx) })
-		streamErr := o.StreamServerInterceptor(policies)(nil, streamIn{ctx: ctx}, &grpc.StreamServerInfo{FullMethod: cartAddMethod},
-			func(_ any, s grpc.ServerStream) error { return checkUser(s.Context()) })
+			func(ctx context.Context, _ any) (any, error) {
+				checkUser(ctx)
+				return "response", nil
+			})
+		info := &grpc.StreamServerInfo{FullMethod: cartAddMethod}
+		streamErr := o.StreamServerInterceptor(policies)(nil, streamIn{ctx: ctx}, info,
+			func(_ any, s grpc.ServerStream) error {
+				checkUser(s.Context())
+				return nil
+			})
 		if status.Code(unaryErr) != c.code || status.Code(streamErr) != c.code {
 			t.Errorf("%s: errors %v and %v, want %v", c.name, unaryErr, streamErr, c.code)
 		}

@@ -48,7 +48,11 @@ func TestReloadReportsMissingOption(t *testing.T) {
 	}
 	save("paths: [/admin]")
 	changed := make(chan error, 1)
-	watcher := testutil.Must(policyfile.Options{Log: quietLoader.Log, Every: time.Millisecond, Changed: func(err error) { changed <- err }}.Watch(dir))
+	watcher := testutil.Must(policyfile.Options{
+		Log:     quietLoader.Log,
+		Every:   time.Millisecond,
+		Changed: func(err error) { changed <- err },
+	}.Watch(dir))
 	defer watcher.Close()
 	handler := httpauthz.Options{Log: quietLoader.Log}.Middleware(http.NotFoundHandler(), watcher)
 

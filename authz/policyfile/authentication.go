@@ -121,7 +121,8 @@ func acceptingRule(
 	}
 	// The application has checked the times, by its own clock.
 	parties := map[string]any{"iss": claims["iss"], "aud": claims["aud"]}
-	_, status, reason = jwtsim.Authenticate(&jwtsim.Token{Claims: parties}, jwtsim.Restrict(rules, readers), time.Time{})
+	rules = jwtsim.Restrict(rules, readers)
+	_, status, reason = jwtsim.Authenticate(&jwtsim.Token{Claims: parties}, rules, time.Time{})
 	rule, _ = jwtsim.RuleFor(readers, parties)
 	return rule, status, reason
 }

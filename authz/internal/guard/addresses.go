@@ -42,7 +42,8 @@ func SetClientAddresses(r *authz.Request, peer netip.Addr, forwardedFor []string
 		// As for a waypoint's caller that is no gateway, both addresses must be allowed.
 		r.RemoteIP = peer
 		last := forwardedFor[len(forwardedFor)-1]
-		if reported, err := parseForwardedAddress(strings.TrimSpace(last[strings.LastIndexByte(last, ',')+1:])); err == nil {
+		last = strings.TrimSpace(last[strings.LastIndexByte(last, ',')+1:])
+		if reported, err := parseForwardedAddress(last); err == nil {
 			r.RemoteIP = reported
 			r.AlsoRemoteIP = peer
 			r.CheckCallerAddress = true

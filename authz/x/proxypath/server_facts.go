@@ -11,7 +11,9 @@ import (
 
 // FindMissingFactsAtServer is like [Evaluator.FindMissingFacts] for a server that enforces
 // policies itself, and accepts x-forwarded-for from trustedProxies.
-func FindMissingFactsAtServer(policies []istio.Policy, trustedProxies []netip.Prefix, q *query.Query) (facts MissingFacts) {
+func FindMissingFactsAtServer(
+	policies []istio.Policy, trustedProxies []netip.Prefix, q *query.Query,
+) (facts MissingFacts) {
 	tested := constraintsOf(policies)
 	if q.Host == "" {
 		facts.add(Host, witness.Hosts(tested))
