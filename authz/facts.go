@@ -175,7 +175,9 @@ func (e *requestEvaluator) isUnknown(fact Facts) bool {
 	case FactScheme:
 		return needsHTTPFacts && r.Scheme == "" && r.Method != "CONNECT"
 	case FactHost:
-		return needsHTTPFacts && r.Authority == ""
+		// A proxy has parsed the request, and accepts an empty Host header.
+		isFromProxy := r.PathNormalized && e.policySet.config().Mesh == nil
+		return needsHTTPFacts && r.Authority == "" && !isFromProxy
 	case FactPath:
 		return e.lacksPath()
 	case FactHeaders:

@@ -56,5 +56,6 @@
 // # Unknown facts
 //
 // A method, scheme, host, path, header, identity or claim that an [authz.Request] does
-// not set is unknown: it matches every rule that denies, and no rule that allows.
+// not set is unknown: it matches every rule that denies, and no rule that allows. A
+// request with PathNormalized is taken to be a proxy's, whose host may really be empty.
 package rbac

@@ -17,7 +17,7 @@ import (
 type Resolution struct {
 	// Query is the request whose decision to report. It may have facts that the caller's lacks.
 	Query query.Query
-	// Result is the result for Query. [ResolveAt] leaves it nil.
+	// Result is the result for Query. [Evaluator.ResolveAt] leaves it nil.
 	Result *AuthzResultsByPath
 	// Doubt is nil if the decision for Query holds whatever the missing facts are.
 	Doubt *Doubt

@@ -120,9 +120,9 @@ func TestOnlyAllowedHandlersRun(t *testing.T) {
 	}
 }
 
-func TestPoliciesSeeStrippedPath(t *testing.T) {
+func TestPoliciesSeeWholePathBehindStripPrefix(t *testing.T) {
 	chain, err := policyfile.Parse(`{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p},
-  spec: {rules: [{to: [{operation: {paths: ['/public/*', '/api/admin/*']}}]}]}}`)
+  spec: {rules: [{to: [{operation: {paths: ['/api/public/*', '/admin/*']}}]}]}}`)
 	testutil.NoError(t, err)
 	router := http.StripPrefix("/api", httpauthz.Middleware(named("app"), chain))
 	for path, want := range map[string]string{"/api/public/a%2Fb": "app", "/api/admin/a": "", "/api/x/%2e%2e/public/a": ""} {
