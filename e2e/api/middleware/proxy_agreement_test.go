@@ -33,7 +33,8 @@ const (
 
 // workloads holds the waypoint, the clients and the pods of all Services.
 const workloads = `
-{apiVersion: v1, kind: Namespace, metadata: {name: default, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}}
+{apiVersion: v1, kind: Namespace, metadata: {name: default,
+  labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: waypoint},
   spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}}
@@ -42,8 +43,10 @@ const workloads = `
 ---
 {apiVersion: v1, kind: ServiceAccount, metadata: {name: admin}}
 ---
-{apiVersion: apps/v1, kind: Deployment, metadata: {name: app}, spec: {selector: {matchLabels: {app: app}},
-  template: {metadata: {labels: {app: app}}, spec: {containers: [{name: app, image: app, ports: [{containerPort: 80}]}]}}}}
+{apiVersion: apps/v1, kind: Deployment, metadata: {name: app},
+  spec: {selector: {matchLabels: {app: app}},
+  template: {metadata: {labels: {app: app}},
+    spec: {containers: [{name: app, image: app, ports: [{containerPort: 80}]}]}}}}
 `
 
 var (
@@ -224,10 +227,12 @@ func TestMiddlewareAllowsNothingThatProxyDenies(t *testing.T) {
 				isOrdinary := slices.Contains(plainPaths, c.path) && strings.HasPrefix(c.path, prefix) && c.method == http.MethodGet
 				got := c.inServer(complete, chain, service, prefix)
 				if got != want && (got.status == http.StatusOK || isOrdinary) {
-					t.Errorf("%s, %+v behind StripPrefix(%q): got %+v, but the proxy gives %+v", service, c, prefix, got, want)
+					t.Errorf("%s, %+v behind StripPrefix(%q): got %+v, but the proxy gives %+v",
+						service, c, prefix, got, want)
 				}
 				if got := c.inServer(httpauthz.Options{}, chain, service, prefix); got != want && got.status == http.StatusOK {
-					t.Errorf("%s without options, %+v behind StripPrefix(%q): got %+v, but the proxy gives %+v", service, c, prefix, got, want)
+					t.Errorf("%s without options, %+v behind StripPrefix(%q): got %+v, but the proxy gives %+v",
+						service, c, prefix, got, want)
 				}
 			}
 		}
