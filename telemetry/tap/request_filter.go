@@ -2,36 +2,40 @@ package tap
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/redact"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
 // A Filter selects the requests that a subscriber to the live request feed (a
 // [Watcher]) receives. A request must match all fields, and an empty field
-// matches every request.
+// matches every request. Only Path is case-sensitive.
 type Filter struct {
 	// Service is a substring of the host name of the called Service or of its
 	// backend, or a name such as NAMESPACE/NAME, Service/NAMESPACE/NAME or HOST:PORT.
 	// Client is a substring of the client's identity or address, or its service
 	// account as NAMESPACE/ACCOUNT.
 	Service, Client string
-	// Path is a prefix of the original or the rewritten path.
+	// Path is a prefix of the original or the rewritten path. For a request that a
+	// [Recent] has kept, its query is ignored.
 	Path string
 	// Status is a status code such as "503", a class such as "5xx", "denied"
-	// for requests denied by policy, or "failed" for all unsuccessful requests.
+	// for requests denied by policy, or "failed" for all unsuccessful requests. It
+	// can list several, separated by commas or spaces, of which one must match.
 	Status string
 	// Cause is the name of a failure cause, such as "no_endpoints". It also
 	// matches a failure that was retried or that failed open.
 	Cause string
 }
 
-// Check returns an error unless f.Status is empty, a status code such as "503",
-// a status class such as "5xx", "denied" or "failed". It also returns an error
+// Check returns an error unless each item of f.Status is a status code such as
+// "503", a status class such as "5xx", "denied" or "failed". It also returns an error
 // if f.Cause is not the name of a cause, or if f.Service or f.Client names something
 // that a request does not show.
 func (f Filter) Check() error {
@@ -47,22 +51,33 @@ func (f Filter) Check() error {
 		!strings.Contains(f.Client, "/sa") && !strings.Contains(f.Client, "/ns") {
 		return fmt.Errorf("invalid client %q: a request does not show its workload; name the service account as NAMESPACE/ACCOUNT", f.Client)
 	}
-	if names := CauseNames(); f.Cause != "" && !slices.Contains(names, f.Cause) {
+	if names := CauseNames(); f.Cause != "" && !slices.Contains(names, strings.ToLower(f.Cause)) {
 		return fmt.Errorf("invalid cause %q: must be one of %s", f.Cause, strings.Join(names, ", "))
 	}
-	if f.Status == "" || f.Status == statusFilterDenied || f.Status == statusFilterFailed {
-		return nil
+	for status := range f.statuses() {
+		if !isValidStatus(status) {
+			return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied or failed",
+				status)
+		}
 	}
-	code := f.Status
-	if class, isClass := strings.CutSuffix(strings.ToLower(code), "xx"); isClass {
-		code = class + "00"
+	return nil
+}
+
+// statuses returns the items of f.Status in lower case.
+func (f Filter) statuses() iter.Seq[string] {
+	return strings.FieldsFuncSeq(strings.ToLower(f.Status), func(r rune) bool { return r == ',' || r == ' ' })
+}
+
+func isValidStatus(status string) bool {
+	if status == statusFilterDenied || status == statusFilterFailed {
+		return true
+	}
+	if class, isClass := strings.CutSuffix(status, "xx"); isClass {
+		status = class + "00"
 	}
 	// Match compares text, so a sign or a leading zero would never match.
-	if n, err := strconv.Atoi(code); err == nil && len(code) == 3 && n >= 100 && n <= 999 {
-		return nil
-	}
-	return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied or failed",
-		f.Status)
+	n, err := strconv.Atoi(status)
+	return err == nil && len(status) == 3 && n >= 100 && n <= 999
 }
 
 const (
@@ -95,10 +110,16 @@ func (f Filter) Match(r *telemetry.Record) bool {
 func (f Filter) matchEntry(e *entry) bool {
 	r := &e.request
 	return f.matchService(r.Port, r.Service, r.Backend) &&
-		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.RewrittenPath, f.Path)) &&
+		(f.matchKeptPath(r.Path) || f.matchKeptPath(r.RewrittenPath)) &&
 		(f.matchIdentity(r.Client) || containsFold(r.ClientIP, f.Client)) &&
 		f.matchStatus(r.Status, r.Verdict == "denied", true) &&
 		f.matchCause(e.failure, e.tolerated)
+}
+
+// matchKeptPath also finds a path that was pasted whole, with the query and the
+// credentials that a [Recent] does not keep.
+func (f Filter) matchKeptPath(path string) bool {
+	return strings.HasPrefix(path, f.Path) || (path != "" && path == redact.Path(f.Path))
 }
 
 func containsFold(s, part string) bool {
@@ -137,20 +158,30 @@ func (f Filter) matchIdentity(identity string) bool {
 }
 
 func (f Filter) matchCause(failure, tolerated *failures.Failure) bool {
-	return f.Cause == "" || (failure != nil && failure.Cause.String() == f.Cause) ||
-		(tolerated != nil && tolerated.Cause.String() == f.Cause)
+	return f.Cause == "" || (failure != nil && strings.EqualFold(failure.Cause.String(), f.Cause)) ||
+		(tolerated != nil && strings.EqualFold(tolerated.Cause.String(), f.Cause))
 }
 
 func (f Filter) matchStatus(status int, denied, failed bool) bool {
-	switch f.Status {
-	case "":
-		return true
+	isEmpty := true
+	for want := range f.statuses() {
+		if hasStatus(want, status, denied, failed) {
+			return true
+		}
+		isEmpty = false
+	}
+	return isEmpty
+}
+
+// hasStatus reports whether a request's result is want, an item of [Filter.Status].
+func hasStatus(want string, status int, denied, failed bool) bool {
+	switch want {
 	case statusFilterDenied:
 		return denied
 	case statusFilterFailed:
 		return denied || failed
 	}
 	code := strconv.Itoa(status)
-	class, isClass := strings.CutSuffix(strings.ToLower(f.Status), "xx")
-	return code == f.Status || (isClass && strings.HasPrefix(code, class))
+	class, isClass := strings.CutSuffix(want, "xx")
+	return code == want || (isClass && strings.HasPrefix(code, class))
 }

@@ -11,8 +11,9 @@ import (
 // only the spellings of a status code or class that Match understands.
 func TestFilterValidationRejectsMalformedStatusCode(t *testing.T) {
 	for status, valid := range map[string]bool{
-		"100": true, "999": true, "1xx": true, "5XX": true,
-		"5": false, "50x": false, "1000": false, "0xx": false, "xx": false,
+		"100": true, "999": true, "1xx": true, "5XX": true, "Denied": true, "denied, 5xx": true, "403 FAILED,": true,
+		"denied, 5": false,
+		"5":         false, "50x": false, "1000": false, "0xx": false, "xx": false,
 		"+503": false, "0503": false, "+5xx": false, "05xx": false, "503xx": false,
 	} {
 		if err := (tap.Filter{Status: status}).Check(); (err == nil) != valid {
@@ -33,6 +34,7 @@ func TestFilterAcceptsNamesOfOtherCommands(t *testing.T) {
 		{Client: "web/front"}:     true, {Client: "ns/web"}: true, {Client: "namespace/web"}: true,
 		{Client: "sa/web/front"}: true, {Client: "system:serviceaccount:web:front"}: true,
 		{Client: "shop/front"}: false,
+		{Status: "Denied"}:     true, {Status: "5xx, denied"}: true, {Status: ","}: true, {Status: "2xx,5XX"}: false,
 	} {
 		if live, kept := f.Match(r), len(recent.List(f)) > 0; live != want || kept != want || f.Check() != nil {
 			t.Errorf("%+v: live = %t, kept = %t, error %v; want %t", f, live, kept, f.Check(), want)
