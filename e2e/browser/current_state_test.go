@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -129,12 +130,35 @@ func TestPageFollowsRestart(t *testing.T) {
 		t.Errorf("an endpoint is healthy after the proxy has exited:\n%s", text)
 	}
 
+	evaluateScript[string](ctx, t, `document.querySelector("#name").textContent = "another.waypoint"`)
+	openTab(ctx, t, "policies")
+	waitForText(ctx, t, "#policies-stale", "The policies are unknown, because the waypoint is unreachable.")
+	evaluateScript[string](ctx, t, `location.hash = location.hash.replace("policies", "requests").replace("live=1", "live=")`)
+	waitForText(ctx, t, "#tap", "The requests are unknown, because the waypoint is unreachable.")
+	evaluateScript[string](ctx, t, `location.hash = location.hash.replace("live=", "live=1")`)
+
 	d = startDemo(t)
 	target.Store(testutil.Must(url.Parse(d.adminURL)))
 	waitForText(ctx, t, "#tap", "Waiting")
 	sendRequest(t, http.MethodGet, d.trafficURL+"/after-restart", nil)
 	waitForText(ctx, t, "#requests", "/after-restart")
 	waitForText(ctx, t, "#services .endpoints", "healthy, 0 in flight, 0 requests")
+	waitForValue(ctx, t, `document.querySelector("#name").textContent == "another.waypoint"`, "false")
+}
+
+func TestDeletingOpenServiceIsNoError(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "policies.yaml")
+	testutil.WriteFile(t, file, policyYAML("cart", "ALLOW", "/a")+"---\n"+
+		string(testutil.Must(os.ReadFile(filepath.Join("testdata", "database.yaml")))))
+	d := startDemo(t, file)
+	ctx, _ := startBrowser(t) // the 404 is a console error
+	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open=db.shop.svc.cluster.local"))
+	waitForText(ctx, t, "#services .policies", "shop/db")
+	evaluateScript[bool](ctx, t, `(banner => new MutationObserver(() => window.shownError ||= banner.textContent)
+		.observe(banner, {childList: true}))(document.querySelector("#load-errors")), true`)
+	testutil.WriteFile(t, file, policyYAML("cart", "ALLOW", "/a"))
+	waitForScript(ctx, t, `!document.querySelector('#services tr[data-key^="db.shop"]')`)
+	waitForValue(ctx, t, `window.shownError || ""`, "")
 }
 
 // TestOldFailuresDoNotLookCurrent lets a Service fail, stops calling it, and reloads.
@@ -205,59 +229,4 @@ func TestClientErrorDoesNotFailService(t *testing.T) {
 	waitForText(ctx, t, "#verdict", "No services are failing")
 	waitForText(ctx, t, "#problems", "Rejected: ")
 	waitForValue(ctx, t, `document.querySelectorAll("#map-edges g.failing").length`, "0")
-}
-
-func toDatabaseAs(client string) http.Header {
-	return http.Header{"X-Demo-To": {"db.shop"}, "X-Demo-As": {client}}
-}
-
-// startHoldingApp starts a backend for testdata/database.yaml. The function hold opens
-// a connection to it, which stays open until the test ends.
-func startHoldingApp(t *testing.T) (address string, hold func(d demoURLs, client string)) {
-	arrived := make(chan struct{})
-	app := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/hold" {
-			arrived <- struct{}{}
-			<-t.Context().Done()
-		}
-	}))
-	t.Cleanup(app.Close)
-	return app.Listener.Addr().String(), func(d demoURLs, client string) {
-		r := testutil.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, d.trafficURL+"/hold", http.NoBody))
-		r.Header = toDatabaseAs(client)
-		go func() {
-			if response, err := http.DefaultClient.Do(r); err == nil {
-				_ = response.Body.Close()
-			}
-		}()
-		<-arrived
-	}
-}
-
-const openConnectionsScript = `[...document.querySelectorAll("#connections tr")]
-	.map(r => r.cells[0].textContent + " " + r.cells[1].textContent)`
-
-// TestUIShowsTCPConnections keeps connections open from before the page loads.
-func TestUIShowsTCPConnections(t *testing.T) {
-	app, hold := startHoldingApp(t)
-	d := startDemo(t, filepath.Join("testdata", "database.yaml"), "--backend", "db.shop="+app)
-	for _, client := range []string{"shop/orders", "shop/orders", "shop/reports"} {
-		hold(d, client)
-	}
-	ctx, scriptErrors := startBrowser(t)
-	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open=db.shop.svc.cluster.local"))
-	waitForValue(ctx, t, openConnectionsScript, "db.shop:5432 3,shop/orders 2,shop/reports 1")
-	waitForVisibleText(ctx, t, `#services tr[data-key^="db.shop"]`, "TCP: 3 open")
-	waitForText(ctx, t, "#services .callers", "2 open connections, 0 new/s")
-	waitForValue(ctx, t, `document.querySelector("#verdict").textContent`, "No requests are failing")
-
-	sendRequest(t, http.MethodGet, d.trafficURL+"/query", toDatabaseAs("shop/reports"))
-	sendRequest(t, http.MethodGet, d.trafficURL+"/query", toDatabaseAs("web/crawler"))
-	waitForScript(ctx, t, `document.querySelector('#connections [data-key$="/crawler"] .warn')`)
-	waitForScript(ctx, t, `document.querySelector('#connections [data-key$="/reports"]').cells[3].textContent != "0 B"`)
-	click(ctx, t, `#services button[title^="db.shop"]`) // closes the details
-	checkPageLayouts(ctx, t, "tcp")
-	if list := scriptErrors(); len(list) > 0 {
-		t.Errorf("script errors = %q, want none", list)
-	}
 }

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,7 +19,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
-	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
 // matrixPod stands in for the pod of the matrix's Deployment.
@@ -154,22 +152,4 @@ func prepareForConformance(t *testing.T, m *Mesh) string {
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	testutil.WriteFile(t, ca, string(m.ca.RootPEM)+string(testutil.Must(m.ca.KeyPEM())))
 	return ca
-}
-
-// adminAddress returns the admin port of the proxy that serves the clients of m.
-func adminAddress(t *testing.T, m *Mesh) string {
-	if m.envoy != nil {
-		return m.envoy.process.AdminAddress()
-	}
-	a := admin.New(admin.DataSources{Proxy: m.Waypoint, LogLevel: new(slog.LevelVar)}, admin.Options{
-		AdminAddr:      "127.0.0.1:0",
-		StatusAddr:     "127.0.0.1:0",
-		HealthAddr:     "127.0.0.1:0",
-		PrometheusAddr: "127.0.0.1:0",
-		Logger:         slog.New(slog.DiscardHandler),
-	})
-	testutil.NoError(t, a.Listen())
-	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
-	t.Cleanup(a.Close)
-	return a.AdminAddr().String()
 }

@@ -2,6 +2,7 @@ package fake
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"testing"
@@ -16,6 +17,7 @@ func TestNewDenyPolicyClosesOpenStream(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{})
 	c := m.ClientPod("sleep").HTTPClient("10.96.0.10:80", true)
+	c.Timeout = 0 // only the proxy may end the stream, which it first drains for 45 seconds
 	body, client := io.Pipe()
 	defer func() { _ = client.Close() }()
 	ended := make(chan string, 1)
@@ -63,7 +65,13 @@ spec:
 		if how != "7" && how != "reset" {
 			t.Errorf("the stream ended with %q, want gRPC status 7 or a reset", how)
 		}
-	case <-time.After(time.Minute):
-		t.Error("the stream is still open after a minute, want it closed")
+	case <-time.After(2 * time.Minute):
+		t.Error("the stream is still open after two minutes, want it closed")
 	}
+	testutil.Eventually(t, "the denial to be counted", func() error {
+		if n := denialsOf(m, "default/no-streams"); n != 1 {
+			return fmt.Errorf("got %d denials, want 1", n)
+		}
+		return nil
+	})
 }

@@ -3,25 +3,9 @@ package metrics
 import (
 	"cmp"
 	"slices"
-	"sync/atomic"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
-
-// maxCallerServicePairs is the maximum number of client and Service pairs that
-// [Routes] counts separately. Further pairs are counted under the client and
-// Service name "other".
-const maxCallerServicePairs = 5000
-
-var otherCallers = CallerKey{"other", "other"}
-
-// A CallerKey identifies the traffic from one caller to one Service.
-type CallerKey struct {
-	// Caller is the client's SPIFFE ID, or "unknown" if it has none.
-	Caller string `json:"caller"`
-	// Service is the host name of the Service that the client called.
-	Service string `json:"service"`
-}
 
 // CallerCounts are the requests of one caller to one Service since counting began.
 // They are zero for a caller that was seen only before. Errors and Denied are
@@ -37,25 +21,16 @@ type CallerCounts struct {
 	Policy string `json:"policy,omitempty"`
 }
 
-type callerCounters struct {
-	requests, failedRequests, deniedRequests, clientErrors atomic.Uint64
-	lastAuthzDecision                                      atomic.Pointer[telemetry.Verdict]
-}
-
-func callerKeyFor(r *telemetry.Record) CallerKey {
-	return CallerKey{cmp.Or(r.PeerPrincipal, "unknown"), r.CalledService()}
-}
-
 // RememberCaller makes [Routes.Callers] list the caller of the request r, even if
 // counting is off. One call for each connection is enough.
 func (rs *Routes) RememberCaller(r *telemetry.Record) {
 	if rs != nil {
-		rs.callerCounters(callerKeyFor(r))
+		rs.requestRow(r)
 	}
 }
 
 func (rs *Routes) countCallerRequest(r *telemetry.Record) {
-	c := rs.callerCounters(callerKeyFor(r))
+	c := rs.requestRow(r)
 	c.requests.Add(1)
 	if r.Denied() {
 		c.deniedRequests.Add(1)
@@ -70,36 +45,23 @@ func (rs *Routes) countCallerRequest(r *telemetry.Record) {
 	}
 }
 
-// callerCounters returns the request counters for the client and Service in key,
-// and creates them if necessary.
-func (rs *Routes) callerCounters(key CallerKey) *callerCounters {
+// requestRow returns the row that counts the requests of r's client to r's Service.
+func (rs *Routes) requestRow(r *telemetry.Record) *callerRow {
+	key := rowKey{ConnectionKey: ConnectionKey{CallerKey: callerKeyFor(r)}}
 	rs.mu.RLock()
-	c := rs.clients[key]
+	row := rs.callers.rows[key]
 	rs.mu.RUnlock()
-	if c != nil {
-		return c
+	if row != nil {
+		return row
 	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	isFull := len(rs.clients) >= maxCallerServicePairs && rs.clients[key] == nil
-	switch {
-	case rs.clients == nil, isFull && !rs.On(): // callers that are gone must not stay forever
-		rs.clients = map[CallerKey]*callerCounters{}
-	case isFull:
-		key = otherCallers
-	}
-	if rs.clients[key] == nil {
-		rs.clients[key] = &callerCounters{}
-	}
-	return rs.clients[key]
+	return rs.callerRowLocked(key)
 }
 
-// forgetCallerCounts resets the counts of all callers. The caller must hold rs.mu.
-func (rs *Routes) forgetCallerCounts() {
-	for key := range rs.clients {
-		rs.clients[key] = &callerCounters{}
-	}
-}
+// callerRowLocked returns the row for key. While someone is watching, no caller is
+// forgotten, because moving its totals would look like traffic.
+func (rs *Routes) callerRowLocked(key rowKey) *callerRow { return rs.callers.row(key, !rs.On()) }
 
 // Callers returns the request counts for each pair of client identity and
 // Service, sorted by Service and then by client. They cover the same period as
@@ -110,9 +72,13 @@ func (rs *Routes) Callers() []CallerCounts {
 		return nil
 	}
 	rs.mu.RLock()
-	all := make([]CallerCounts, 0, len(rs.clients))
-	for key, c := range rs.clients {
-		counts := CallerCounts{CallerKey: key, ClientErrors: c.clientErrors.Load(), Denied: c.deniedRequests.Load()}
+	all := make([]CallerCounts, 0, len(rs.callers.rows))
+	for key, c := range rs.callers.rows {
+		if key.tcp {
+			continue
+		}
+		counts := CallerCounts{CallerKey: key.CallerKey, ClientErrors: c.clientErrors.Load()}
+		counts.Denied = c.deniedRequests.Load()
 		counts.Errors = c.failedRequests.Load()
 		counts.Requests = c.requests.Load() // last, so that it includes all errors and denials
 		if v := c.lastAuthzDecision.Load(); v != nil {

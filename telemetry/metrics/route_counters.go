@@ -15,19 +15,22 @@ import (
 // Routes holds per-route request counters for live views such as "waypoint
 // top". Counting starts at the first call to [Routes.Snapshot] and stops 30
 // seconds after the last call. While counting is off, a request costs only one
-// atomic load, which regular metrics could not achieve.
+// atomic load, which regular metrics could not achieve. Callers and the totals
+// of TCP connections are recorded at all times.
 //
 // The zero value is ready to use, and all methods are safe for concurrent use.
 // [Routes.On] and [Routes.Snapshot] may be called on a nil *Routes.
 type Routes struct {
 	countingEnabled atomic.Bool
-	connections     connectionCounters // its lock is acquired after mu
 
 	mu                sync.RWMutex
 	countersByRoute   map[RouteKey]*routeCounters
-	clients           map[CallerKey]*callerCounters
+	callers           callerTable
 	idleTimer         *time.Timer
 	countingStartedAt time.Time
+	// openSessions has the row of each TCP session. Their bytes are read only for
+	// [Routes.Connections], so copying costs nothing more.
+	openSessions map[TCPSession]*callerRow
 }
 
 // A RouteKey identifies a route of a Service. Service and Port are those that
@@ -194,7 +197,6 @@ func (rs *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	if rs.countersByRoute == nil {
 		rs.countersByRoute = map[RouteKey]*routeCounters{}
 		rs.countingStartedAt = time.Now()
-		rs.connections.start()
 		rs.idleTimer = time.AfterFunc(routeCountingIdleTimeout, rs.stopCounting)
 		rs.countingEnabled.Store(true)
 	} else {
@@ -229,12 +231,12 @@ func (rs *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	return counts, since
 }
 
-// stopCounting disables counting and discards all counts, but not the callers.
+// stopCounting disables counting and discards the counts of requests. It keeps
+// the callers and the totals of their TCP connections.
 func (rs *Routes) stopCounting() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.countingEnabled.Store(false)
 	rs.countersByRoute = nil
-	rs.forgetCallerCounts()
-	rs.connections.stop()
+	rs.callers.resetRequests()
 }

@@ -3,7 +3,6 @@ package metrics
 import (
 	"cmp"
 	"slices"
-	"sync"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
@@ -15,8 +14,8 @@ type ConnectionKey struct {
 	Port uint16 `json:"port"`
 }
 
-// ConnectionCounts are the TCP connections of one caller to one port. Except for
-// Open, they cover the same period as the counts of [Routes.Snapshot].
+// ConnectionCounts are the TCP connections of one caller to one port since
+// startup.
 type ConnectionCounts struct {
 	ConnectionKey
 	// Open is the number of connections to an endpoint that are open now.
@@ -49,24 +48,8 @@ type TCPSession interface {
 	Bytes() (received, sent uint64)
 }
 
-// connectionCounters knows the open sessions at all times, because a connection to
-// a database can stay open for days. It reads their bytes only for a snapshot, so
-// copying costs nothing more.
-type connectionCounters struct {
-	mu   sync.Mutex
-	open map[TCPSession]openSession
-	// totals lacks the bytes of open sessions since their last reading. It is nil
-	// while counting is off.
-	totals map[ConnectionKey]*ConnectionCounts
-}
-
-type openSession struct {
-	key            ConnectionKey
-	received, sent uint64 // at the last reading
-}
-
-func connectionKeyFor(r *telemetry.Record) ConnectionKey {
-	return ConnectionKey{callerKeyFor(r), r.DownstreamLocal.Port()}
+func connectionRowKey(r *telemetry.Record) rowKey {
+	return rowKey{ConnectionKey{callerKeyFor(r), r.DownstreamLocal.Port()}, true}
 }
 
 // OpenSession counts the session s, which has reached an endpoint and has the
@@ -75,17 +58,16 @@ func (rs *Routes) OpenSession(s TCPSession, r *telemetry.Record) {
 	if rs == nil {
 		return
 	}
-	key := connectionKeyFor(r)
-	c := &rs.connections
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.open == nil {
-		c.open = map[TCPSession]openSession{}
+	key := connectionRowKey(r)
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	row := rs.callerRowLocked(key)
+	row.connections.New++
+	row.connections.Open++
+	if rs.openSessions == nil {
+		rs.openSessions = map[TCPSession]*callerRow{}
 	}
-	c.open[s] = openSession{key: key}
-	if c.totals != nil {
-		c.total(key).New++
-	}
+	rs.openSessions[s] = row
 }
 
 // CloseSession counts the end of the session s, whether or not it was opened.
@@ -93,97 +75,52 @@ func (rs *Routes) CloseSession(s TCPSession, r *telemetry.Record) {
 	if rs == nil {
 		return
 	}
-	c := &rs.connections
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	session, wasOpen := c.open[s]
-	delete(c.open, s)
-	if c.totals == nil {
-		return
-	}
-	if !wasOpen {
-		session.key = connectionKeyFor(r)
-	}
-	total := c.total(session.key)
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	row, wasOpen := rs.openSessions[s]
 	if wasOpen {
-		session.addNewBytes(s, total)
+		delete(rs.openSessions, s)
+		row.connections.Open--
+		row.connections.addBytes(s)
 	} else {
-		total.New++
+		row = rs.callerRowLocked(connectionRowKey(r))
+		row.connections.New++
 	}
 	if r.Denied() {
-		total.Denied++
+		row.connections.Denied++
 	} else if r.Failed() {
-		total.Errors++
+		row.connections.Errors++
 	}
 }
 
-// addNewBytes adds the bytes of s since the last reading to total.
-func (o *openSession) addNewBytes(s TCPSession, total *ConnectionCounts) {
+func (c *ConnectionCounts) addBytes(s TCPSession) {
 	received, sent := s.Bytes()
-	total.Received += received - o.received
-	total.Sent += sent - o.sent
-	o.received = received
-	o.sent = sent
+	c.Received += received
+	c.Sent += sent
 }
 
-// total returns the counts for key. The caller must hold c.mu while counting is on.
-func (c *connectionCounters) total(key ConnectionKey) *ConnectionCounts {
-	if len(c.totals) >= maxCallerServicePairs && c.totals[key] == nil {
-		key = ConnectionKey{CallerKey: otherCallers}
-	}
-	if c.totals[key] == nil {
-		c.totals[key] = &ConnectionCounts{ConnectionKey: key}
-	}
-	return c.totals[key]
-}
-
-// start starts counting from zero.
-func (c *connectionCounters) start() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.totals = map[ConnectionKey]*ConnectionCounts{}
-	for s, session := range c.open {
-		session.received, session.sent = s.Bytes()
-		c.open[s] = session
-	}
-}
-
-func (c *connectionCounters) stop() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.totals = nil
-}
-
-// Connections returns the counts of TCP connections, sorted by Service, port and
-// caller. Like [Routes.Callers], it does not turn counting on or keep it on.
+// Connections returns the counts of TCP connections since startup, sorted by
+// Service, port and caller. They include the bytes of open connections. Like
+// [Routes.Callers], it does not turn counting on or keep it on.
 func (rs *Routes) Connections() []ConnectionCounts {
 	if rs == nil {
 		return nil
 	}
-	all := rs.connections.snapshot()
+	var all []ConnectionCounts
+	index := map[*callerRow]int{}
+	rs.mu.RLock()
+	for key, row := range rs.callers.rows {
+		if key.tcp {
+			index[row] = len(all)
+			all = append(all, row.connections)
+		}
+	}
+	for s, row := range rs.openSessions {
+		all[index[row]].addBytes(s)
+	}
+	rs.mu.RUnlock()
 	slices.SortFunc(all, func(a, b ConnectionCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Caller, b.Caller))
 	})
-	return all
-}
-
-func (c *connectionCounters) snapshot() (all []ConnectionCounts) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.totals == nil {
-		return nil
-	}
-	for _, total := range c.totals {
-		total.Open = 0
-	}
-	for s, session := range c.open {
-		total := c.total(session.key)
-		total.Open++
-		session.addNewBytes(s, total)
-		c.open[s] = session
-	}
-	for _, total := range c.totals {
-		all = append(all, *total)
-	}
 	return all
 }

@@ -187,8 +187,13 @@ func TestRecentCountsDroppedRepeats(t *testing.T) {
 			recent.Add(deniedRecord(func(r *telemetry.Record) { r.Path = path }))
 		}
 		list := recent.List(tap.Filter{})
+		total := recent.Omitted()
 		for _, r := range list {
 			counted[r.Path] += 1 + r.Repeats
+			total += 1 + r.Repeats
+		}
+		if total != 5000 {
+			t.Errorf("%d paths: the listed and the omitted requests add up to %d, want 5000", paths, total)
 		}
 		for _, r := range list {
 			got, want := counted[r.Path], sent[r.Path]

@@ -100,6 +100,8 @@ func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
 func (s *serviceStatus) merge(other *serviceStatus) {
 	s.EndpointCount = max(s.EndpointCount, other.EndpointCount)
 	s.HealthyEndpoints = min(s.HealthyEndpoints, other.HealthyEndpoints)
+	s.Ports = appendUnique(s.Ports, other.Ports)
+	s.HTTPPorts = appendUnique(s.HTTPPorts, other.HTTPPorts)
 	s.ConfigErrors = appendUnique(s.ConfigErrors, other.ConfigErrors)
 	s.Policies = appendUnique(s.Policies, other.Policies)
 	s.Routes = appendUnique(s.Routes, other.Routes)

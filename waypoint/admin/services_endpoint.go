@@ -23,6 +23,10 @@ type serviceStatus struct {
 	// counted once for each port that it serves.
 	EndpointCount    int `json:"endpoints"`
 	HealthyEndpoints int `json:"healthy"`
+	// Ports lists the Service's ports, and HTTPPorts those that can carry HTTP. The
+	// others carry only TCP.
+	Ports     []uint16 `json:"ports,omitempty"`
+	HTTPPorts []uint16 `json:"http_ports,omitempty"`
 	// ConfigErrors lists the reasons why ports of the Service fail closed.
 	ConfigErrors []string `json:"refused,omitempty"`
 	// Skipped lists the reasons why extensions of the Service do not run.
@@ -97,6 +101,8 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 			slices.Sort(*list)
 			*list = slices.Compact(*list)
 		}
+		slices.Sort(v.Ports)
+		slices.Sort(v.HTTPPorts)
 		out = append(out, v)
 	}
 	writeJSONValue(w, out)
@@ -136,6 +142,7 @@ func (s *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 	if c.ConfigErr != nil {
 		s.ConfigErrors = append(s.ConfigErrors, c.ConfigErr.Error())
 	}
+	s.addPort(c)
 	if !details {
 		return
 	}
@@ -156,6 +163,22 @@ func (s *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 		}
 	}
 	s.Rules = appendUnique(s.Rules, rules) // a chain can serve several addresses
+}
+
+// addPort adds the port of c. A port whose protocol is detected has two chains.
+func (s *serviceStatus) addPort(c *compiled.Chain) {
+	name, _ := istioname.ParseCluster(c.Name)
+	if name.Port == 0 {
+		return
+	}
+	if !slices.Contains(s.Ports, name.Port) {
+		s.Ports = append(s.Ports, name.Port)
+	}
+	// A chain that fails closed has only its name to go by.
+	isHTTP := c.HTTP != nil || name.Protocol == "http"
+	if isHTTP && !slices.Contains(s.HTTPPorts, name.Port) {
+		s.HTTPPorts = append(s.HTTPPorts, name.Port)
+	}
 }
 
 func (s *serviceStatus) addPolicies(of any) {

@@ -15,6 +15,7 @@ func (t TopResponse) Plus(other *TopResponse) *TopResponse {
 	t.CallerCounts = callerCounting.sum(t.CallerCounts, other.CallerCounts)
 	t.Connections = connectionCounting.sum(t.Connections, other.Connections)
 	t.Decisions = decisionCounting.sum(t.Decisions, other.Decisions)
+	t.Unmatched = unmatchedCounting.sum(t.Unmatched, other.Unmatched)
 	for i, list := range t.failureLists() {
 		*list = failureCounting.sum(*list, *other.failureLists()[i])
 		slices.SortStableFunc(*list, func(a, b diagnosis.FailureCount) int {
@@ -31,8 +32,9 @@ func (t TopResponse) Minus(earlier *TopResponse) *TopResponse {
 	if t.CountingSince.Equal(earlier.CountingSince) {
 		t.RouteCounts = routeCounting.difference(t.RouteCounts, earlier.RouteCounts)
 		t.CallerCounts = callerCounting.difference(t.CallerCounts, earlier.CallerCounts)
-		t.Connections = connectionCounting.difference(t.Connections, earlier.Connections)
 	}
+	t.Connections = connectionCounting.difference(t.Connections, earlier.Connections)
+	t.Unmatched = unmatchedCounting.difference(t.Unmatched, earlier.Unmatched)
 	t.Decisions = decisionCounting.difference(t.Decisions, earlier.Decisions)
 	for i, list := range t.failureLists() {
 		*list = failureCounting.difference(*list, *earlier.failureLists()[i])
@@ -131,6 +133,18 @@ var decisionCounting = counting[DecisionCount, [4]string]{
 	},
 	minus: func(e, earlier DecisionCount) DecisionCount {
 		e.Decisions = increase(e.Decisions, earlier.Decisions)
+		return e
+	},
+}
+
+var unmatchedCounting = counting[diagnosis.UnmatchedCount, string]{
+	key: func(e diagnosis.UnmatchedCount) string { return e.Service },
+	plus: func(e, earlier diagnosis.UnmatchedCount) diagnosis.UnmatchedCount {
+		e.Denials += earlier.Denials
+		return e
+	},
+	minus: func(e, earlier diagnosis.UnmatchedCount) diagnosis.UnmatchedCount {
+		e.Denials = increase(e.Denials, earlier.Denials)
 		return e
 	},
 }

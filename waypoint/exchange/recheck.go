@@ -174,7 +174,7 @@ func (e *exchange) recordRecheckEnd() *filter.Denial {
 		return nil
 	}
 	e.recordReason(denial.ResponseFlag, denial.TerminationDetails)
-	e.fwd.rec.Authz = denial.AuthzDecision
+	denial.RecordDecision(&e.fwd.rec)
 	return denial
 }
 

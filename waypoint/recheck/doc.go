@@ -2,8 +2,9 @@
 // connections after a configuration push.
 //
 // A filter sees a request exactly once, so a recheck never runs a filter, calls
-// a service, matches a route or changes a counter. It compares the [Plan] of
-// the filter chain that admitted the request with those of the new chain:
+// a service, matches a route or changes a counter. A denial is counted only when
+// it ends something. A recheck compares the [Plan] of the filter chain that
+// admitted the request with those of the new chain:
 //
 //   - An RBAC policy is a pure function, so it is evaluated again, on the
 //     attributes that the request had at the policy's position in the chain. If

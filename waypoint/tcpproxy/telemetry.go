@@ -111,9 +111,7 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 		if reason == &reasonConnectFailure { // all allowed connect attempts failed
 			r.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
 		}
-		if reason.AuthzDecision.Verdict != nil {
-			r.Authz = reason.AuthzDecision
-		}
+		reason.RecordDecision(r)
 		if reason.Cause != failures.Unknown {
 			s.diagnoseFailure(chain.TCP, reason)
 		}

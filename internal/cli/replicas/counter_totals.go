@@ -18,11 +18,19 @@ type totalsAcrossReplicas struct {
 	// serve only as a baseline.
 	hasBaselineSample bool
 	sum               *admin.TopResponse
+	// connections has the latest TCP totals of each replica, even of one that does
+	// not respond. exited has the sum for the replicas that are gone.
+	connections map[*replica][]metrics.ConnectionCounts
+	exited      *admin.TopResponse
 }
 
 func newCounterTotals() *totalsAcrossReplicas {
 	sum := &admin.TopResponse{CountingSince: time.Now(), FailureCauseDescriptions: map[failures.Cause]string{}}
-	return &totalsAcrossReplicas{sum: sum}
+	return &totalsAcrossReplicas{
+		sum:         sum,
+		connections: map[*replica][]metrics.ConnectionCounts{},
+		exited:      &admin.TopResponse{},
+	}
 }
 
 // addIncreaseBetweenSamples adds to the totals the amount by which one
@@ -34,11 +42,7 @@ func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopR
 		increase.CallerCounts = nil
 		increase.Connections = nil
 	}
-	// Connections that are open do not accumulate. See openConnections.
-	increase.Connections = slices.Clone(increase.Connections)
-	for i := range increase.Connections {
-		increase.Connections[i].Open = 0
-	}
+	increase.Connections = withoutOpen(increase.Connections)
 	t.sum = t.sum.Plus(increase)
 	maps.Copy(t.sum.FailureCauseDescriptions, now.FailureCauseDescriptions)
 }
@@ -47,7 +51,32 @@ func (t *totalsAcrossReplicas) addIncreaseBetweenSamples(before, now *admin.TopR
 func (t *totalsAcrossReplicas) snapshot() *admin.TopResponse {
 	out := t.sum.Plus(&admin.TopResponse{})
 	out.FailureCauseDescriptions = maps.Clone(out.FailureCauseDescriptions)
+	out.ConnectionTotals = t.connectionTotals()
 	return out
+}
+
+// connectionTotals returns the TCP traffic of all replicas since they started.
+func (t *totalsAcrossReplicas) connectionTotals() []metrics.ConnectionCounts {
+	running := &admin.TopResponse{}
+	for r, connections := range t.connections {
+		if r.removed {
+			t.exited = t.exited.Plus(&admin.TopResponse{Connections: connections})
+			delete(t.connections, r)
+		} else {
+			running.Connections = append(running.Connections, connections...)
+		}
+	}
+	return t.exited.Plus(running).Connections
+}
+
+// withoutOpen returns a copy of connections without the number of open ones, which
+// does not accumulate. See openConnections.
+func withoutOpen(connections []metrics.ConnectionCounts) []metrics.ConnectionCounts {
+	connections = slices.Clone(connections)
+	for i := range connections {
+		connections[i].Open = 0
+	}
+	return connections
 }
 
 // openConnections returns a response that has only the open connections of sample.

@@ -42,6 +42,7 @@ func (tr *Tracker) Recent(ctx context.Context, query url.Values, last int) (*adm
 		}
 		mu.Lock()
 		defer mu.Unlock()
+		merged.Omitted += one.Omitted
 		for _, request := range one.Requests {
 			request.Pod = r.podName
 			merged.Requests = append(merged.Requests, request)

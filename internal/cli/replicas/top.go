@@ -91,5 +91,8 @@ func (tr *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubect
 		tr.counterTotals.addIncreaseBetweenSamples(r.lastTopSnapshot, now)
 	}
 	r.lastTopSnapshot = now
+	if !r.removed { // otherwise its totals may already count as those of an exited replica
+		tr.counterTotals.connections[r] = withoutOpen(now.Connections)
+	}
 	return nil
 }

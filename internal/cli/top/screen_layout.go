@@ -75,7 +75,7 @@ func (s *IntervalStats) narrowDenialTable() table {
 		if where := r.ClientLocation(); where != "" {
 			client += " in " + where
 		}
-		t.add(s.age(r.At), fmt.Sprintf("%s from %s: %s", ShortHost(r.Service), client, r.Reason))
+		t.add(s.age(r.End()), fmt.Sprintf("%s from %s: %s", ShortHost(r.Service), client, r.Reason))
 	}
 	return t
 }

@@ -163,7 +163,7 @@ func (s *IntervalStats) denialTable() table {
 		if where := r.ClientLocation(); where != "" {
 			reason += " (client in " + where + ")"
 		}
-		t.add(s.age(r.At)+" ago", ShortHost(r.Service), reason)
+		t.add(s.age(r.End())+" ago", ShortHost(r.Service), reason)
 	}
 	return t
 }

@@ -26,6 +26,16 @@ export const metrics = {
   p99: {title: 'P99 latency', minTop: 1000, format: formatDuration, valueOf: p => p.p99_us || undefined},
 };
 
+/** What a Service carries. Its history counts requests and TCP connections together. @typedef {'HTTP'|'TCP'|'HTTP and TCP'} Protocol */
+
+/** @type {Record<Protocol, string>} */
+const rateTitles = {HTTP: metrics.rate.title, TCP: 'Ended connections/s', 'HTTP and TCP': 'Requests and ended connections/s'};
+
+/** The Service that a chart is about. @typedef {{host: string, protocol: Protocol}} Subject */
+
+/** @param {string} name a key of `metrics` @param {Protocol} protocol */
+const titleOf = (name, protocol) => name === 'rate' ? rateTitles[protocol] : metrics[name].title;
+
 /** The time axis grows with the history from this many points, so that a new waypoint's first points are visible. */
 const minPoints = 12;
 
@@ -79,12 +89,12 @@ const createImage = (className, name) => svg('svg',
 /** @param {string} name a key of `metrics` */
 export const createSparkline = name => createImage('sparkline', name);
 
-/** @param {Element} image @param {History} history @param {string} host @param {string} name a key of `metrics` */
-export function updateSparkline(image, history, host, name) {
+/** @param {Element} image @param {History} history @param {Subject} subject @param {string} name a key of `metrics` */
+export function updateSparkline(image, history, {host, protocol}, name) {
   const metric = metrics[name], plot = plotOf(history, host, metric);
   draw(image, plot, history.services?.[host]?.changes || [], []);
   const known = plot.values.flatMap(v => v ?? []);
-  setAttributes(image, {'aria-label': `${metric.title}: ${known.length ? `peak ${metric.format(Math.max(...known))}` : 'no history'}`});
+  setAttributes(image, {'aria-label': `${titleOf(name, protocol)}: ${known.length ? `peak ${metric.format(Math.max(...known))}` : 'no history'}`});
 }
 
 /** The plot of each chart, for its readout. @type {WeakMap<Element, Plot>} */
@@ -93,7 +103,7 @@ const plots = new WeakMap();
 /** Creates a chart with axis labels. Pointing at it shows the value at that time. @param {string} name a key of `metrics` */
 export function createChart(name) {
   const image = createImage('plot', name), readout = element('span', 'readout');
-  const chart = element('figure', 'chart', element('figcaption', '', element('b', '', metrics[name].title), readout),
+  const chart = element('figure', 'chart', element('figcaption', '', element('b', ''), readout),
     element('span', 'top'), image, element('span', 'zero', '0'), element('span', 'times', element('span', ''), element('span', '')));
   image.addEventListener('pointermove', event => {
     const plot = plots.get(chart), box = image.getBoundingClientRect();
@@ -105,12 +115,14 @@ export function createChart(name) {
   return chart;
 }
 
-/** @param {Element} chart @param {History} history @param {string} host @param {string} name a key of `metrics` */
-export function updateChart(chart, history, host, name) {
+/** @param {Element} chart @param {History} history @param {Subject} subject @param {string} name a key of `metrics` */
+export function updateChart(chart, history, {host, protocol}, name) {
   const metric = metrics[name], plot = plotOf(history, host, metric), image = find(chart, 'svg');
   plots.set(chart, plot);
   draw(image, plot, history.services?.[host]?.changes || [], history.changes || []);
-  setAttributes(image, {'aria-label': `${metric.title}, from 0 to ${metric.format(plot.top)}`});
+  setText(find(chart, 'b'), titleOf(name, protocol));
+  chart.toggleAttribute('hidden', name === 'p99' && protocol === 'TCP'); // connections have no latency
+  setAttributes(image, {'aria-label': `${titleOf(name, protocol)}, from 0 to ${metric.format(plot.top)}`});
   setText(find(chart, '.top'), metric.format(plot.top));
   const [first, last] = find(chart, '.times').children;
   setText(first, formatTime(plot.start));

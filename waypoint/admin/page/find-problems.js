@@ -1,6 +1,8 @@
 // @ts-check
 // Derives the list of problems from /top.
-import {ageOf, increases, isCurrent, policyRates} from './model.js';
+import {capitalize} from './format.js';
+import {ageOf, endOf, increases, isCurrent, policyRates} from './model.js';
+import {isHTTP} from './request-row.js';
 
 /**
  * @typedef {import('./model.js').Failure} Failure
@@ -14,9 +16,10 @@ import {ageOf, increases, isCurrent, policyRates} from './model.js';
  * One cause of trouble, for all Services that it affects. One that is not active
  * was last seen `age` milliseconds ago, which does not mean that it was fixed.
  * @typedef {'proxy'|'failure'|'failed_open'|'retried'|'client'|'denial'|'application'} Kind
+ * @typedef {'request'|'connection'} Unit
  * @typedef {{key: string, kind: Kind, active: boolean, age: number, title: string, hint: string,
  *   rate: number, count: number, services: string[], details: string[], filter?: {status?: string, cause?: string},
- *   latest?: {last?: string, request?: string, source?: string}, clients?: string[], since?: string}} Problem
+ *   latest?: {last?: string, request?: string, source?: string}, clients?: string[], since?: string, units?: Unit[]}} Problem
  */
 
 /** @type {Kind[]} */
@@ -70,6 +73,15 @@ export function isActive(now, kind, f) {
 /** @param {(string|undefined)[]} texts */
 const distinct = texts => [...new Set(texts.map(text => text || ''))].filter(Boolean);
 
+/** Returns what a list counts, given whether each item is HTTP. @param {boolean[]} areHTTP @returns {Unit[]} */
+function unitsOf(areHTTP) {
+  if (!areHTTP.includes(false)) return ['request'];
+  return areHTTP.includes(true) ? ['request', 'connection'] : ['connection'];
+}
+
+/** Returns, for example, "requests and connections". @param {Unit[]} [units] */
+export const describeUnits = (units = ['request']) => units.map(unit => `${unit}s`).join(' and ');
+
 /** @param {{count: number}[]} failures */
 const sumCounts = failures => failures.reduce((sum, f) => sum + f.count, 0);
 
@@ -101,6 +113,7 @@ function groupFailures({now, before, seconds}, kind, listOf) {
       filter: byStatus ? {status: key} : {cause: key},
       rate: sumCounts(recentByGroup.get(key) || []) / seconds,
       count: sumCounts(all),
+      units: unitsOf(all.map(f => Boolean(f.request || f.status))),
       services: distinct(shown.map(f => f.service)).sort(),
     };
   });
@@ -123,7 +136,7 @@ function proxyProblem(problems, key, text) {
  * @param {Map<string, Problem>} problems @param {ProxyProblem} p @param {import('./model.js').Mistake} mistake
  */
 function addMistake(problems, p, {source, detail, effect, action}) {
-  const title = `${source[0].toUpperCase()}${source.slice(1)}: ${detail}.`;
+  const title = `${capitalize(source)}: ${detail}.`;
   const problem = proxyProblem(problems, title, {title, hint: action, since: p.since});
   if (!problem.title.includes(effect)) problem.title += ` ${effect}.`;
   problem.services = distinct([...problem.services, ...p.services || []]);
@@ -175,24 +188,26 @@ function denials(interval, denied) {
   const policies = policyRates(interval).filter(hasDenied);
   if (!policies.length) return [];
   const examples = [...now.denials || [], ...denied];
-  const current = examples.filter(r => isCurrent(now, r.at));
+  const current = examples.filter(r => isCurrent(now, endOf(r)));
   const shown = current.length ? current : examples;
   const reasons = distinct(shown.length ? shown.map(describeDenial) : policies.map(describeDenial)).sort();
   const hasOneReason = reasons.length === 1;
   const rate = policies.reduce((sum, p) => sum + p.rate, 0);
   const [latest] = examples;
+  const units = unitsOf(examples.map(isHTTP));
   return [{
     key: 'denied',
     kind: 'denial',
     active: rate > 0 || current.length > 0,
-    age: ageOf(now, latest?.at),
+    age: ageOf(now, latest && endOf(latest)),
     filter: {status: 'denied'},
-    title: hasOneReason ? `Denied: ${reasons[0]}` : `Requests are denied for ${reasons.length} reasons`,
+    title: hasOneReason ? `Denied: ${reasons[0]}` : `${capitalize(describeUnits(units))} are denied for ${reasons.length} reasons`,
     details: hasOneReason ? [] : reasons,
     hint: 'If a denial is not intended, compare the request with the rule that it names.',
-    latest: latest && {last: latest.at, request: latest.method && `${latest.method} ${latest.path}`, source: latest.client},
+    latest: latest && {last: endOf(latest), request: latest.method && `${latest.method} ${latest.path}`, source: latest.client},
     clients: distinct(shown.map(r => r.client)).sort(),
     rate,
+    units,
     count: policies.reduce((sum, p) => sum + p.decisions, 0),
     services: distinct(shown.map(r => r.service)).sort(),
   }];

@@ -7,9 +7,24 @@ export const shortHost = host => host.replace(/\.svc\..*$/, '');
 /** Shortens spiffe://cluster.local/ns/shop/sa/web to shop/web. @param {string} identity */
 export const shortIdentity = identity => identity.replace(/^spiffe:\/\/[^/]+\/ns\/([^/]+)\/sa\/([^/]+)$/, '$1/$2');
 
+/** Names a client as shortIdentity does. The proxy counts the clients beyond its limit as "other". @param {string} caller */
+export const shortCaller = caller => caller === 'other' ? '(other clients)' : shortIdentity(caller);
+
 /** @param {number} perSecond */
 export const formatRate = perSecond =>
   perSecond === 0 ? '0' : perSecond < 0.05 ? '<0.1' : perSecond < 10 ? perSecond.toFixed(1) : String(Math.round(perSecond));
+
+/** Formats a number of bytes with a decimal unit, such as "1.5 kB". @param {number} bytes */
+export function formatBytes(bytes) {
+  const units = ['B', 'kB', 'MB', 'GB', 'TB'];
+  if (Number.isInteger(bytes) && bytes < 1000) return `${bytes} B`;
+  let value = bytes;
+  while (value >= 1000 && units.length > 1) {
+    value /= 1000;
+    units.shift();
+  }
+  return `${formatRate(value)} ${units[0]}`;
+}
 
 /** Formats a fraction. It never rounds a positive value down to 0%. @param {number} fraction */
 export const formatPercent = fraction => fraction > 0 && fraction < 0.01 ? '<1%' : `${Math.round(100 * fraction)}%`;
@@ -32,3 +47,6 @@ export function formatAge(millis) {
 
 /** Returns, for example, "1 request" or "2 requests". @param {number} n @param {string} noun */
 export const plural = (n, noun) => `${n} ${noun}${n === 1 ? '' : 's'}`;
+
+/** @param {string} text */
+export const capitalize = text => text.charAt(0).toUpperCase() + text.slice(1);

@@ -11,15 +11,17 @@ const reconnectMillis = 2000;
 
 /** @type {AbortController|undefined} */
 let stream;
+/** Whether the counts may lack requests, because the stream or the list has skipped some. */
+let incomplete = false;
 
 /** @param {string} text */
 const setStatus = text => setText(byId('tap'), text);
 
 /**
  * Adds r at the top of the list. A failure replaces the row of its previous occurrence.
- * @param {Request} r @param {boolean} atLeast whether the stream has skipped requests
+ * @param {Request} r
  */
-function addRow(r, atLeast) {
+function addRow(r) {
   const list = byId('requests');
   const key = repeatKey(r);
   const hasFailed = r.reason || r.failed_open || r.retried || (r.status || 0) >= 400;
@@ -28,29 +30,31 @@ function addRow(r, atLeast) {
   const count = Number(previous?.dataset.count || 0) + 1;
   if (previous && isInUse(previous)) {
     previous.dataset.count = String(count);
-    setText(find(previous, '.count'), formatCount(count, atLeast));
+    setText(find(previous, '.count'), formatCount(count, incomplete));
     return;
   }
-  const row = createRequestRow({request: r, count, atLeast});
-  Object.assign(row.dataset, {repeat: key, count});
+  const row = createRequestRow({request: r, count, atLeast: incomplete});
+  if (hasFailed) Object.assign(row.dataset, {repeat: key, count});
   previous?.remove();
   list.prepend(row);
   // A row that the reader is using stays until they leave it.
   for (const old of /** @type {HTMLElement[]} */ ([...list.children]).slice(maxRows)) {
-    if (!isInUse(old)) old.remove();
+    if (isInUse(old)) continue;
+    old.remove();
+    if (old.dataset.repeat) markCountsAsIncomplete(); // a repeat would count from one again
   }
 }
 
 function markCountsAsIncomplete() {
+  incomplete = true;
   for (const count of byId('requests').querySelectorAll('.count:not(:empty)')) {
     count.textContent = (count.textContent || '').replace(/\+?$/, '+');
   }
 }
 
-/** Shows the requests in body until it ends. @param {NonNullable<Response['body']>} body @param {boolean} hasGap whether earlier requests were missed */
-async function showRequests(body, hasGap) {
+/** Shows the requests in body until it ends. @param {NonNullable<Response['body']>} body */
+async function showRequests(body) {
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
-  let incomplete = hasGap;
   let rest = '';
   for (;;) {
     const {done, value} = await reader.read();
@@ -59,9 +63,8 @@ async function showRequests(body, hasGap) {
     rest = lines.pop() || '';
     for (const text of lines) {
       const line = /** @type {Request} */ (JSON.parse(text));
-      if (line.missed && !incomplete) markCountsAsIncomplete();
-      if (line.missed) incomplete = true;
-      if (line.at && matchesSearch(line, 'text')) addRow(line, incomplete);
+      if (line.missed) markCountsAsIncomplete();
+      if (line.at && matchesSearch(line, 'text')) addRow(line);
       if (line.missed) setStatus(`${line.missed} more requests were skipped. Use a filter to narrow the list.`);
       else if (line.at) setStatus('Showing requests as they complete.');
     }
@@ -70,7 +73,7 @@ async function showRequests(body, hasGap) {
 
 /** Streams requests until signal is aborted, and reconnects after an error. @param {string} query @param {AbortSignal} signal */
 async function run(query, signal) {
-  for (let hasGap = false; !signal.aborted; hasGap = true) {
+  while (!signal.aborted) {
     let reason = 'the waypoint closed the stream';
     try {
       const response = await fetch(`tap?${query}`, {signal});
@@ -80,7 +83,7 @@ async function run(query, signal) {
       }
       if (!response.ok || !response.body) throw new Error((await response.text()).trim());
       setStatus('Waiting for requests.');
-      await showRequests(response.body, hasGap);
+      await showRequests(response.body);
     } catch (e) {
       reason = e instanceof Error ? e.message : String(e);
     }
@@ -95,8 +98,10 @@ export function stop() {
   stream?.abort();
 }
 
-/** @param {string} query the parameters of /tap */
-export function start(query) {
+/** @param {string} query the parameters of /tap @param {boolean} hasGap whether the list has missed requests during a pause */
+export function start(query, hasGap) {
+  incomplete = false;
+  if (hasGap) markCountsAsIncomplete();
   stream = new AbortController();
   void run(query, stream.signal);
 }

@@ -2,7 +2,7 @@
 // The map of callers and Services.
 import {describeConnections} from './connections.js';
 import {button, byId, element, find, setAttributes, setText, svg, syncChildren, syncList} from './dom.js';
-import {formatRate, plural, shortHost, shortIdentity} from './format.js';
+import {formatRate, plural, shortCaller, shortHost} from './format.js';
 import {hasConnections, serviceErrors} from './model.js';
 import * as requests from './requests.js';
 import * as view from './view.js';
@@ -79,7 +79,7 @@ function describeDecision(policy) {
 
 /** @param {Edge} e @param {Period} period */
 function describe(e, {interval, stale}) {
-  const ends = `${shortIdentity(e.caller)} → ${shortHost(e.service)}`;
+  const ends = `${shortCaller(e.caller)} → ${shortHost(e.service)}`;
   if (stale) return `${ends}: out of date.`;
   if (!interval.hasRates) return `${ends}: measuring…`;
   /** @param {number} count */
@@ -89,7 +89,7 @@ function describe(e, {interval, stale}) {
     sentences.push(`${rate(e.http.requests)} requests/s, of which ${rate(e.http.errors)} fail and ${rate(e.http.denied)} are denied.`);
     sentences.push(describeDecision(e.policy));
   }
-  if (hasConnections(e.tcp)) sentences.push(`${describeConnections(e.tcp, interval)}.`);
+  if (e.tcpTotal.new) sentences.push(`${describeConnections(e, interval)}.`);
   return sentences.join(' ');
 }
 
@@ -111,7 +111,7 @@ function createEdge(edge) {
 function renderNodes(side, names, edges) {
   /** @param {string} name */
   const create = name => side === 'caller'
-    ? button(shortIdentity(name), () => select(name, ''))
+    ? button(shortCaller(name), () => select(name, ''))
     : button(shortHost(name), () => select('', name));
   syncChildren(byId(`map-${side}s`), names, name => name, create, (node, name) => {
     const isInSelection = edges.some(e => e[side] === name && isSelected(e));
@@ -164,7 +164,7 @@ export function render(all, period, details) {
 }
 
 function showLiveRequests() {
-  const client = view.get('map-caller').replace(/^unknown$/, '');
+  const client = view.get('map-caller').replace(/^(unknown|other)$/, '');
   requests.show({live: '1', service: view.get('map-service'), client});
 }
 

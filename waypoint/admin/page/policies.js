@@ -3,7 +3,8 @@
 // only add to it, because they outlive a policy.
 import {breakable, byId, element, setText, syncChildren} from './dom.js';
 import {formatRate, plural, shortHost} from './format.js';
-import {policyRates} from './model.js';
+import {policyRates, unmatchedDenials} from './model.js';
+import * as search from './search.js';
 import * as view from './view.js';
 
 /**
@@ -17,6 +18,7 @@ import * as view from './view.js';
 /**
  * One result of a policy. Only a CUSTOM policy has two.
  * @typedef {import('./model.js').Policy & Targets & {rate: number, rules: Rule[]}} Outcome
+ * @typedef {import('./services.js').Service} Service
  * @typedef {{key: string, create: () => HTMLElement, rate: string, total: string}} Row
  */
 
@@ -60,15 +62,62 @@ function describeTargets({hosts, more = 0}) {
   return hidden > 0 ? `${names} and ${hidden} more` : names;
 }
 
+/** @param {PolicyID} p */
+const nameOf = p => p.policy === 'none' ? '(no policy matched)' : p.policy;
+
+/** @param {PolicyID} p */
+const actionOf = p => p.action === 'LOG' ? 'AUDIT' : p.action;
+
+/** @param {PolicyID} p */
+const isEnforcedAllow = p => p.action === 'ALLOW' && p.enforcement !== 'dry_run';
+
+/** Reports whether p stands for the denials that the proxy also counts by Service. @param {Outcome} p */
+const isUnmatched = p => p.policy === 'none' && isEnforcedAllow(p);
+
+/**
+ * Returns the outcomes that match the search. The denials for which no policy matched
+ * are narrowed to the Services that the search finds, by name or through a policy.
+ * @param {Outcome[]} outcomes @param {import('./model.js').Interval} interval @param {Service[]} services
+ * @returns {Outcome[]}
+ */
+function searchOutcomes(outcomes, interval, services) {
+  const namesByHost = new Map(services.map(s => [s.host, search.namesOf(s)]));
+  // A policy with too many Services to list is one for the whole waypoint.
+  /** @param {Outcome} p */
+  const hostsOf = p => p.more ? [...namesByHost.keys()] : p.hosts;
+  /** @param {Outcome} p @param {string[]} hosts */
+  const matchesSearch = (p, hosts) => search.matches('policy-search', [
+    nameOf(p), actionOf(p), p.result, p.enforcement === 'dry_run' ? '(dry run)' : '',
+    ...hosts.flatMap(host => namesByHost.get(host) || [host]),
+    ...p.rules.flatMap(rule => rule.conditions),
+  ]);
+  const found = outcomes.filter(p => !isUnmatched(p) && matchesSearch(p, hostsOf(p)));
+  const unmatched = outcomes.find(isUnmatched);
+  if (!unmatched) return found;
+
+  const all = unmatchedDenials(interval).sort((a, b) => b.denials - a.denials);
+  if (matchesSearch(unmatched, [])) return [...found, {...unmatched, hosts: all.map(u => u.service)}];
+  // A search for a Service also finds the policies of the whole waypoint, but not their other Services.
+  const allowedHosts = new Set(found.filter(p => isEnforcedAllow(p) && matchesSearch(p, [])).flatMap(hostsOf));
+  const denials = all.filter(u => allowedHosts.has(u.service) || matchesSearch(unmatched, [u.service]));
+  if (!denials.length) return found;
+  return [...found, {
+    ...unmatched,
+    hosts: denials.map(u => u.service),
+    decisions: denials.reduce((sum, u) => sum + u.denials, 0),
+    rate: denials.reduce((sum, u) => sum + u.rate, 0),
+  }];
+}
+
 /** @param {Outcome} p */
 function createPolicyRow(p) {
   const decision = element('td', 'decision');
   if (p.result) decision.append(element('span', `badge ${p.result === 'denied' ? 'warn' : 'good'}`, p.result));
   if (p.enforcement === 'dry_run') decision.append(' (dry run)');
   return element('tr', 'policy',
-    element('td', 'text', p.policy === 'none' ? '(no policy matched)' : p.policy),
+    element('td', 'text', nameOf(p)),
     element('td', 'text', describeTargets(p)),
-    element('td', 'action', p.action === 'LOG' ? 'AUDIT' : p.action),
+    element('td', 'action', actionOf(p)),
     decision,
     element('td', 'n wide'),
     element('td', 'n'));
@@ -127,16 +176,10 @@ function describeTable({policies = [], omitted}, matching) {
 
 /**
  * @param {import('./model.js').Interval} interval @param {Loaded|undefined} loaded undefined if it is not known
- * @param {string[]} allHosts @param {boolean} stale whether the waypoint is unreachable
+ * @param {Service[]} services
  */
-export function render(interval, loaded, allHosts, stale) {
-  /** @param {Outcome} p */
-  const matchesSearch = p => {
-    // A policy with too many Services to list is one for the whole waypoint.
-    const hosts = p.more ? allHosts : p.hosts;
-    return view.matches('policy-search', p.policy, ...hosts, ...p.rules.flatMap(rule => rule.conditions));
-  };
-  const outcomes = findOutcomes(interval, loaded || {}).filter(matchesSearch);
+export function render(interval, loaded, services) {
+  const outcomes = searchOutcomes(findOutcomes(interval, loaded || {}), interval, services);
   outcomes.sort((a, b) => a.policy.localeCompare(b.policy, undefined, {numeric: true}));
   view.sortRows(outcomes, byId('policy-table'), 'policy-sort', 'decision', {
     name: p => p.policy,
@@ -152,6 +195,13 @@ export function render(interval, loaded, allHosts, stale) {
     setText(rateCell, rate);
     setText(totalCell, total);
   });
-  setText(byId('policies-stale'), stale && loaded ? 'Out of date, because the waypoint is unreachable.' : '');
+  setText(byId('policies-stale'), '');
   setText(byId('policies-note'), loaded ? describeTable(loaded, outcomes.length) : 'Loading the policies…');
+}
+
+/** Says why the table is old or empty. */
+export function renderUnreachable() {
+  const hasRows = byId('policies').childElementCount > 0;
+  setText(byId('policies-stale'), `${hasRows ? 'Out of date' : 'The policies are unknown'}, because the waypoint is unreachable.`);
+  if (!hasRows) setText(byId('policies-note'), '');
 }

@@ -1,6 +1,7 @@
 // @ts-check
 // The headline and the list of problems.
 import {button, byId, copyText, element, find, setAttributes, setText, syncChildren, syncList} from './dom.js';
+import {describeUnits} from './find-problems.js';
 import {formatAge, formatRate, formatTime, plural, shortHost, shortIdentity} from './format.js';
 import {isBusy, serviceErrors} from './model.js';
 import * as requests from './requests.js';
@@ -53,17 +54,19 @@ function headline({now, hasRates}, problems, serviceCount, traffic) {
     const state = isIdle ? 'No traffic at the moment' : 'No requests are failing now';
     return {text: `${state}; the last failure was ${formatAge(Math.min(...ages))}`, className: ''};
   }
-  if (problems.some(p => p.kind === 'denial')) {
-    return {text: `No failures; some requests ${active('denial').length ? 'are' : 'were'} denied by policy`, className: ''};
+  const denial = problems.find(p => p.kind === 'denial');
+  if (denial) {
+    return {text: `No failures; some ${describeUnits(denial.units)} ${denial.active ? 'are' : 'were'} denied by policy`, className: ''};
   }
   if (active('application').length) return {text: 'No failures; some applications reject requests', className: ''};
   return {text: isIdle ? 'No failures; no traffic at the moment' : 'No requests are failing', className: ''};
 }
 
 /** @param {Problem} problem */
-function describeOccurrence({latest, count, since}) {
+function describeOccurrence({latest, count, since, units = ['request']}) {
   if (since) return `Since ${new Date(since).toLocaleString()}.`;
-  const total = `${plural(count, 'request')} since startup.`;
+  const counted = count === 1 ? plural(count, units[0]) : `${count} ${describeUnits(units)}`;
+  const total = `${counted} since startup.`;
   if (!latest) return total;
   const client = shortIdentity(latest.source || 'an unknown client');
   return `${total} Most recent at ${formatTime(latest.last || '')}: ${latest.request || 'TCP'} from ${client}.`;
@@ -95,7 +98,7 @@ function createProblem(problem) {
   const details = element('details', '', summary, body);
   const current = () => shownProblems.get(details) || problem;
   if (problem.filter) {
-    actions.append(button('Show these requests', () => {
+    actions.append(button(`Show these ${describeUnits(problem.units)}`, () => {
       const {services, filter} = current();
       requests.show({service: services.length === 1 ? services[0] : '', ...filter});
     }), ' ');

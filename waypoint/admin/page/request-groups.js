@@ -1,7 +1,7 @@
 // @ts-check
 // Groups requests that failed or were denied in the same way.
-import {shortIdentity} from './format.js';
-import * as view from './view.js';
+import {textsOf} from './request-row.js';
+import * as search from './search.js';
 
 /** @typedef {import('./request-row.js').Request} Request */
 
@@ -46,6 +46,5 @@ export function variedFirst(groups) {
 /** Reports whether a policy denied r. @param {Request} r */
 export const isDenial = r => r.verdict === 'denied' && !r.cause;
 
-/** Reports whether r has each word of a search. @param {Request} r @param {view.Setting} setting */
-export const matchesSearch = (r, setting) =>
-  view.matches(setting, r.service, shortIdentity(r.client || ''), r.path, r.policy, r.reason);
+/** Reports whether r has each word of a search. @param {Request} r @param {import('./view.js').Setting} setting */
+export const matchesSearch = (r, setting) => search.matches(setting, textsOf(r));

@@ -4,10 +4,12 @@ import {button, byId, isInUse, setAttributes, setText, syncChildren} from './dom
 import {plural} from './format.js';
 import * as live from './live-requests.js';
 import {groupRequests, isDenial, matchesSearch, variedFirst} from './request-groups.js';
-import {createRequestRow, requestKey} from './request-row.js';
+import {createRequestRow, isHTTP, requestKey} from './request-row.js';
 import * as view from './view.js';
 
 /** @typedef {import('./request-row.js').Request} Request @typedef {import('./request-groups.js').Group} Group */
+
+/** The response of /recent. @typedef {{requests: Request[], omitted?: number}} Recent */
 
 /** The rows in the Requests tab, until the reader asks for more. */
 const pageRows = 30;
@@ -64,23 +66,37 @@ function renderPage() {
   byId('more-requests').hidden = groups.length <= maxRows;
 }
 
-function describeRecent() {
-  const limit = `Each replica keeps ${keptPerReplica} requests, and counts the repeats that it drops.`;
-  const count = groups.reduce((sum, g) => sum + g.count, 0);
-  if (count) {
-    return `${plural(count, 'request')} listed, newest first. Repeats share a row. ${limit} Queries and header values are not kept.`;
-  }
+/** @param {number} omitted the number of requests that are neither kept nor counted @param {boolean} hasFilter */
+function describeLimit(omitted, hasFilter) {
+  const limit = `Each replica keeps ${keptPerReplica} requests`;
+  if (!omitted) return `${limit}, and counts their repeats.`;
+  const dropped = `${limit}, so the list omits ${plural(omitted, 'earlier request')}`;
+  return hasFilter ? `${dropped}, which may or may not match the filter.` : `${dropped}.`;
+}
+
+/** Returns, for example, "3 requests and 1 connection", or '' if the list is empty. */
+function describeListed() {
+  const byUnit = Map.groupBy(groups, g => isHTTP(g.request) ? 'request' : 'connection');
+  const parts = [...byUnit].map(([unit, rows]) => plural(rows.reduce((sum, g) => sum + g.count, 0), unit));
+  return parts.join(' and ');
+}
+
+/** @param {number} omitted */
+function describeRecent(omitted) {
   const hasFilter = filterNames.some(view.get);
+  const limit = describeLimit(omitted, hasFilter);
+  const listed = describeListed();
+  if (listed) return `${listed} listed, newest first. Repeats share a row. ${limit} Queries and header values are not kept.`;
   const scope = hasFilter ? `match the filter. ${limit}` : 'since the waypoint started.';
   return `No denied or failed requests ${scope} Select Live to see successful ones.`;
 }
 
-/** @param {Request[]} requests */
-function renderRequestsTab(requests) {
+/** @param {Recent} recent */
+function renderRequestsTab({requests, omitted = 0}) {
   if (isLive() || paused || holdIfInUse('requests')) return;
   groups = groupRequests(requests.filter(r => matchesSearch(r, 'text')));
   renderPage();
-  setText(byId('tap'), describeRecent());
+  setText(byId('tap'), describeRecent(omitted));
 }
 
 /** @param {Group[]} rows */
@@ -103,25 +119,35 @@ function renderDenials(rows) {
   byId('denials-section').hidden = !denied.length;
 }
 
-/** Shows the response to `recentPath`. @param {Request[]} requests */
-export function renderRecent(requests) {
+/** Shows the response to `recentPath`. @param {Recent} recent */
+export function renderRecent(recent) {
   if (view.tab() === 'requests') {
-    renderRequestsTab(requests);
+    renderRequestsTab(recent);
     return;
   }
-  const rows = groupRequests(requests);
+  const rows = groupRequests(recent.requests);
   renderLatest(rows);
   renderDenials(rows);
 }
 
-/** Starts or stops the stream, which runs only while someone can see it. */
-export function syncStream() {
+/** Says why the recent requests are missing or old. The stream reports its own state. */
+export function renderUnreachable() {
+  if (isLive() || paused) return;
+  const state = groups.length ? 'Out of date' : 'The requests are unknown';
+  setText(byId('tap'), `${state}, because the waypoint is unreachable.`);
+}
+
+/**
+ * Starts or stops the stream, which runs only while someone can see it.
+ * @param {boolean} [isNewList] whether the list starts now, and so has missed nothing
+ */
+export function syncStream(isNewList = false) {
   live.stop();
   setText(byId('pause'), paused ? 'Resume' : 'Pause');
   setText(byId('tap'), paused ? 'Paused.' : '');
   setText(byId('requests-paused'), '');
   const isVisible = view.tab() === 'requests' && !document.hidden;
-  if (isVisible && isLive() && !paused) live.start(filterQuery());
+  if (isVisible && isLive() && !paused) live.start(filterQuery(), !isNewList);
 }
 
 /** @param {string} name */
@@ -140,7 +166,7 @@ export function applyView() {
   maxRows = pageRows;
   groups = [];
   renderPage();
-  syncStream();
+  syncStream(true);
 }
 
 /** Opens the requests with a new filter. @param {view.Settings} filter */

@@ -1,10 +1,10 @@
 // @ts-check
 // The details of one Service: its charts, routes, endpoints, policies and callers.
 import {createChart, metrics, updateChart} from './charts.js';
-import {describeConnections} from './connections.js';
+import {describeConnections, troubleFirst} from './connections.js';
 import {element, find, setText, syncChildren} from './dom.js';
-import {formatPercent, formatRate, formatTime, plural, shortHost, shortIdentity} from './format.js';
-import {addRequests, hasConnections, noRequests} from './model.js';
+import {formatPercent, formatRate, formatTime, plural, shortCaller, shortHost} from './format.js';
+import {addRequests, noRequests} from './model.js';
 
 /**
  * Parts of the response of /services for one host.
@@ -88,7 +88,9 @@ function endpointItem(e, stale) {
   let label = name ? `${name} (${address})` : address;
   if (e.remote_cluster) label += ` in cluster ${e.remote_cluster}`;
   label += ` for ${kind.replace('/', ' subset ')} port ${port}`;
-  const state = `${e.health}, ${e.active} in flight, ${plural(e.requests, 'request')}, ${plural(e.errors, 'error')}`;
+  const traffic = kind.startsWith('tcp') ? `${e.active} open, ${plural(e.requests, 'connection')}`
+    : `${e.active} in flight, ${plural(e.requests, 'request')}`;
+  const state = `${e.health}, ${traffic}, ${plural(e.errors, 'error')}`;
   return {label, text: stale ? outOfDate : state};
 }
 
@@ -99,13 +101,30 @@ function policyItem(policy, {interval, stale}) {
   return {label: policy, text: stale ? outOfDate : `${plural(decisions, 'decision')} since startup`};
 }
 
+/** Returns the Service's policies, and the denials that none of them accounts for. @param {Service} s @param {Data} data @returns {Item[]} */
+function policyItems({host, policies = []}, data) {
+  const items = policies.map(p => policyItem(p, data));
+  const unmatched = data.interval.now.unmatched?.find(u => u.service === host);
+  if (!unmatched || !items.length) return items;
+  const text = `${plural(unmatched.denials, 'denial')} of this Service since startup, because no ALLOW rule matched`;
+  return [...items, {label: '(no policy matched)', text: data.stale ? outOfDate : text}];
+}
+
 /** @param {import('./model.js').Edge} edge @param {Data} data @returns {Item} */
-function callerItem({caller, http, tcp}, data) {
-  const showsTCP = hasConnections(tcp) && !data.stale;
+function callerItem(edge, data) {
   const parts = [];
-  if (http.requests || !showsTCP) parts.push(describeCounts(http, data));
-  if (showsTCP) parts.push(describeConnections(tcp, data.interval));
-  return {label: shortIdentity(caller), text: parts.join(' · ')};
+  if (edge.usesHTTP) parts.push(describeCounts(edge.http, data));
+  if (edge.tcpTotal.new) parts.push(describeConnections(edge, data.interval));
+  return {label: shortCaller(edge.caller), text: data.stale ? outOfDate : parts.join(' · ')};
+}
+
+/** @param {Service} s @param {Data} data @returns {Item[]} */
+function callerItems(s, data) {
+  const callers = data.edges.filter(e => e.service === s.host);
+  callers.sort((a, b) => b.http.requests - a.http.requests || troubleFirst(a, b));
+  const items = callers.slice(0, maxCallers).map(e => callerItem(e, data));
+  const more = callers.length - items.length;
+  return more ? [...items, {label: `… and ${plural(more, 'more caller')}`}] : items;
 }
 
 /** @param {Service} s @param {import('./charts.js').History} history */
@@ -130,20 +149,18 @@ function renderItems(list, items, ifEmpty) {
     (li, item) => setText(find(li, '.hint'), item.text || ''));
 }
 
-/** @param {HTMLElement} tr @param {Service} s @param {Data} data */
-export function updateDetails(tr, s, data) {
-  const {refused = [], skipped = [], policies = [], rules = [], details: endpoints = []} = s;
+/** @param {HTMLElement} tr @param {Service} s @param {import('./charts.js').Protocol} protocol @param {Data} data */
+export function updateDetails(tr, s, protocol, data) {
+  const {refused = [], skipped = [], rules = [], details: endpoints = []} = s;
   Object.keys(metrics).forEach((name, i) => {
-    updateChart(find(tr, '.charts').children[i], data.history, s.host, name);
+    updateChart(find(tr, '.charts').children[i], data.history, {host: s.host, protocol}, name);
   });
   setText(find(tr, '.changes'), describeChanges(s, data.history));
   renderItems(find(tr, 'ul.unsupported'), [...refused, ...skipped].map(label => ({label})));
-  renderItems(find(tr, 'ul.policies'), policies.map(p => policyItem(p, data)),
+  renderItems(find(tr, 'ul.policies'), policyItems(s, data),
     'None. Any client that can reach the waypoint is allowed.');
   renderItems(find(tr, 'ul.routes'), rules.map(rule => ruleItem(rule, s, data)), 'No HTTP routes.');
   renderItems(find(tr, 'ul.endpoints'), endpoints.map(e => endpointItem(e, data.stale)),
     "None. Check the Service's selector and targetPort, and that its pods are ready.");
-  const callers = data.edges.filter(e => e.service === s.host);
-  callers.sort((a, b) => b.http.requests - a.http.requests || b.tcp.open - a.tcp.open);
-  renderItems(find(tr, 'ul.callers'), callers.slice(0, maxCallers).map(e => callerItem(e, data)), 'None seen.');
+  renderItems(find(tr, 'ul.callers'), callerItems(s, data), 'None seen.');
 }

@@ -79,6 +79,14 @@ function renderFacts(facts) {
   });
 }
 
+/** Names the waypoint, because another one can start at the same address. @param {string} node the xDS node ID, or the name */
+function renderName(node) {
+  const parts = node.split('~');
+  const name = parts.length === 4 ? parts[2] : node;
+  setText(byId('name'), name);
+  document.title = `waypoint ${name}`;
+}
+
 /** Withdraws every claim about the waypoint's health. */
 export function renderUnreachable() {
   renderFacts([{id: 'state', sign: '✕', text: 'unreachable'}]);
@@ -91,6 +99,7 @@ export function renderUnreachable() {
  */
 export function render(interval, census, certs) {
   const certificates = (certs?.certificates || []).flatMap(c => (c.cert_chain || []).slice(0, 1)), parts = configParts(census || {}, interval.now);
+  if (interval.now.node) renderName(interval.now.node);
   renderFacts([
     ...proxyFacts(interval.now), certs ? certificateFact(certificates) : {id: 'certificate', sign: '?', text: 'certificate unknown'},
     configFact(parts, Boolean(census)),

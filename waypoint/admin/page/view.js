@@ -12,12 +12,6 @@ import {button, setAttributes} from './dom.js';
 /** @param {Setting} name */
 export const get = name => new URLSearchParams(location.hash.slice(1)).get(name) || '';
 
-/** Reports whether texts contain each word of a search. @param {Setting} name @param {...(string|undefined)} texts */
-export function matches(name, ...texts) {
-  const words = get(name).toLowerCase().split(' ').filter(Boolean);
-  return words.every(word => texts.some(text => text?.toLowerCase().includes(word)));
-}
-
 /** Returns the name of the selected tab. */
 export const tab = () => ['requests', 'policies', 'configuration'].includes(get('tab')) ? get('tab') : 'overview';
 

@@ -55,5 +55,5 @@ func (f *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 	reason = withHoldNotice(x, t, reason)
 	f.denialLogger.logDenial(a, t, cmp.Or(reason, t.Reason()), nil)
 	decision := telemetry.Authz{Verdict: verdict, Detail: reason}
-	return &filter.Denial{TerminationDetails: d.Details, AuthzDecision: decision}, true
+	return &filter.Denial{TerminationDetails: d.Details, AuthzDecision: decision, Counter: t.counter}, true
 }
