@@ -3,6 +3,7 @@ package redact
 import (
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
@@ -123,7 +124,7 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 		if !hasValue {
 			continue
 		}
-		isCredential := endsWithCredentialName(text, isInPath, tokenParams)
+		isCredential := isCredentialParameter(text, rest, isInPath, tokenParams)
 		if !isCredential && decodeValues {
 			// Stopping at the next "=" keeps the cost linear.
 			isCredential = nestsCredential(before(rest, terminatorsOrName), tokenParams)
@@ -144,9 +145,9 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 	return masked.String() + target[copied:]
 }
 
-// endsWithCredentialName reports whether text, the part of a URL before an equals sign,
-// ends with the name of a credential.
-func endsWithCredentialName(text string, isInPath bool, tokenParams []string) bool {
+// isCredentialParameter reports whether an equals sign in a URL assigns a credential. text
+// precedes that sign, and rest follows it.
+func isCredentialParameter(text, rest string, isInPath bool, tokenParams []string) bool {
 	const delimiters = "/?&;#"
 	// Decoding may reveal the separators of a nested URL.
 	text = pathnorm.Decode(text[max(strings.LastIndexAny(text, delimiters), 0):])
@@ -158,7 +159,28 @@ func endsWithCredentialName(text string, isInPath bool, tokenParams []string) bo
 		return IsCredentialName(name) || slices.Contains(tokenParams, name)
 	}
 	name = name[strings.LastIndexAny(name, "(,")+1:] // as in Orders(OrderKey=7,Line=1)
-	return IsCredentialName(name) && !isAmbiguousName(name) && !strings.EqualFold(name, "key")
+	if !IsCredentialName(name) {
+		return false
+	}
+	mayBeOrdinary := isAmbiguousName(name) || strings.EqualFold(name, "key")
+	return !mayBeOrdinary || looksGenerated(before(rest, "&/;?=,"))
+}
+
+// minGeneratedBytes is the length of the shortest word that [looksGenerated] accepts. A
+// time such as 20240105T120000Z is shorter.
+const minGeneratedBytes = 17
+
+// looksGenerated reports whether value has a long word that mixes letters and digits, as
+// an API key does.
+func looksGenerated(value string) bool {
+	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+	for word := range strings.FieldsFuncSeq(value, isSeparator) {
+		isMixed := strings.ContainsFunc(word, unicode.IsLetter) && strings.ContainsFunc(word, unicode.IsDigit)
+		if len(word) >= minGeneratedBytes && isMixed {
+			return true
+		}
+	}
+	return false
 }
 
 // maxDecodings limits the cost of a value that is encoded again and again. Each redirect
