@@ -94,7 +94,7 @@ func (pr *prover) namedRequests(r *dnf.ExpandedRule) (all []solver.Formula) {
 		})
 		rest := pr.translator.formula(solver.View{}, r, others...)
 		for _, value := range slices.Concat(c.Values, c.NotValues) {
-			for _, text := range instancesOf(value, attribute) {
+			for _, text := range withUsualSpellings(instancesOf(value, attribute)) {
 				// A value that is too long for a pattern is no realistic request either.
 				if pattern, err := authz.Regex(regexp.QuoteMeta(text)); err == nil {
 					all = append(all, pr.solver.And(pr.solver.Matches(solver.View{}, attribute, &pattern), rest))
@@ -119,6 +119,21 @@ func instancesOf(value string, a solver.Attribute) []string {
 		return []string{prefix, prefix + "x"}
 	}
 	return []string{value}
+}
+
+// withUsualSpellings returns texts, and each in lowercase and without a trailing slash. A
+// new DENY of /Health/ can change nothing on Envoy, and deny /health on gowaypoint.
+func withUsualSpellings(texts []string) []string {
+	all := slices.Clone(texts)
+	for _, text := range texts {
+		trimmed := strings.TrimSuffix(text, "/")
+		for _, usual := range []string{trimmed, strings.ToLower(text), strings.ToLower(trimmed)} {
+			if usual != "" && !slices.Contains(all, usual) {
+				all = append(all, usual)
+			}
+		}
+	}
+	return all
 }
 
 // tryOnGowaypoint records a change if q has one on gowaypoint, and none on Envoy.
