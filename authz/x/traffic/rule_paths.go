@@ -189,7 +189,8 @@ func (pg *PolicyGenerator) findDeniedRequests(policies []GeneratedPolicy) error 
 			chains[rule] = chain
 		}
 		if !admitsRequest(chains[rule], k.method, k.path) {
-			pg.describeLeftOut(k.destination, ObservedRequest{Client: k.client, Method: k.method, Path: k.path}, reasonAmbiguousPath)
+			request := ObservedRequest{Client: k.client, Method: k.method, Path: k.path}
+			pg.describeLeftOut(k.destination, request, reasonAmbiguousPath)
 		}
 	}
 	return nil

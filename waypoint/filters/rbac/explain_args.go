@@ -99,7 +99,8 @@ func (t *policyDecisionTable) explainArgs(a *requestAttributes) string {
 		d := t.policySet.Decide(&variant)
 		return !d.Allowed && d.Policy == denial.Policy
 	}
-	// The command predicts Envoy, which denies a reading only if a client sends it.
+	// The arguments describe the denied reading itself, so that they reproduce the denial
+	// whichever proxy and routes the command's input shows.
 	request.CheckReadings = false
 	request.CheckCallerAddress = false
 	if reading := denial.Reading; reading != nil {
