@@ -36,6 +36,7 @@ var unpredictable = map[string]string{
 	"header-from-missing-claim":           "a token lacks a claim",
 	"lua-guard-error":                     "a script raises an error",
 	"one-segment-grant-and-escaped-slash": "a path has another reading",
+	"regex-rewrite-of-a-prefix":           "a path has another reading",
 	"rewrite-splits-a-segment":            "a path has another reading",
 	"suffix-grant-needs-no-parameter":     "a path has another reading",
 	"suffix-in-path-parameter":            "a path has another reading",

@@ -8,6 +8,25 @@ const Scheme = "spiffe://"
 // TrimScheme returns identity as an AuthorizationPolicy writes it.
 func TrimScheme(identity string) string { return strings.TrimPrefix(identity, Scheme) }
 
+// MatchesAny reports whether identity, a URI that starts with "spiffe://", matches one
+// of patterns. They have the syntax of an AuthorizationPolicy's principals, so each may
+// begin or end with "*". MatchesAny does not allocate.
+func MatchesAny(patterns []string, identity string) bool {
+	name, ok := strings.CutPrefix(identity, Scheme)
+	if !ok || name == "" {
+		return false
+	}
+	for _, pattern := range patterns {
+		prefix, isPrefix := strings.CutSuffix(pattern, "*")
+		suffix, isSuffix := strings.CutPrefix(pattern, "*")
+		switch {
+		case pattern == name, isPrefix && strings.HasPrefix(name, prefix), isSuffix && strings.HasSuffix(name, suffix):
+			return true
+		}
+	}
+	return false
+}
+
 // A Principal is the identity of a workload.
 type Principal struct {
 	TrustDomain    string

@@ -1,10 +1,6 @@
 package compiled
 
-import (
-	"strings"
-
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
-)
+import "github.com/gowaypoint/gowaypoint/internal/istioname"
 
 // IdentityPatterns is a list of patterns that match client identities. The
 // syntax is that of principals in an AuthorizationPolicy, for example
@@ -16,20 +12,5 @@ type IdentityPatterns []string
 // Matches reports whether identity, a URI that starts with spiffe://, matches
 // one of the patterns. It does not allocate.
 func (ids IdentityPatterns) Matches(identity string) bool {
-	if ids == nil {
-		return true
-	}
-	name, ok := strings.CutPrefix(identity, istioname.Scheme)
-	if !ok || name == "" {
-		return false
-	}
-	for _, id := range ids {
-		begin, prefixed := strings.CutSuffix(id, "*")
-		end, suffixed := strings.CutPrefix(id, "*")
-		switch {
-		case id == name, prefixed && strings.HasPrefix(name, begin), suffixed && strings.HasSuffix(name, end):
-			return true
-		}
-	}
-	return false
+	return ids == nil || istioname.MatchesAny(ids, identity)
 }

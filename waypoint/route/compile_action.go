@@ -14,6 +14,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 	"github.com/gowaypoint/gowaypoint/internal/configwarning"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 )
@@ -167,7 +168,8 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 				m.GetSubstitution(), configwarning.RewriteSkipped))
 		s = "${0}"
 	}
-	return &RegexRewrite{re, s}, nil
+	prefixOnly := xdsmatch.ParsePrefixRegex(m.GetPattern().GetRegex(), m.GetSubstitution())
+	return &RegexRewrite{Pattern: re, Substitution: s, prefixOnly: prefixOnly}, nil
 }
 
 // ConvertSubstitution converts the RE2 substitution string s, which writes a

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
@@ -129,16 +131,19 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 
 // PrefixRewrite implements [filter.PrefixRewriter]. r may be nil.
 func (r *Route) PrefixRewrite(path string) (prefix, replacement string) {
-	if r == nil || r.Forward == nil || r.Forward.PrefixRewrite == "" {
+	if r == nil || r.Forward == nil {
 		return "", ""
 	}
-	match := r.Forward.pathMatchToRewrite
-	rewritten, ok := applyPathRewrite(path, r.Forward.PrefixRewrite, match, nil)
-	if !ok {
-		return "", ""
+	var change authz.PrefixRewrite
+	switch f := r.Forward; {
+	case f.RegexRewrite != nil:
+		change = f.RegexRewrite.prefixOnly.Rewrite(path)
+	case f.PrefixRewrite != "":
+		if matched, ok := f.pathMatchToRewrite.matchedPrefixLen(path); ok {
+			change = xdsmatch.NewPrefixRewrite(path[:matched], f.PrefixRewrite, path[matched:])
+		}
 	}
-	matched, _ := match.matchedPrefixLen(path)
-	return path[:matched], strings.TrimSuffix(rewritten, path[matched:])
+	return change.Prefix, change.Replacement
 }
 
 // applyPathRewrite returns path after a prefix_rewrite or regex_rewrite. It

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 )
 
 // Runtime is like [Set.WaypointRuntime] for the proxy that c belongs to.
@@ -28,8 +29,12 @@ type chainRoute struct {
 	prefix string
 	// isExact and isSegments limit what may follow the prefix.
 	isExact, isSegments bool
-	replacement         string // empty if the route rewrites no prefix
+	// At most one of replacement and regex is set.
+	replacement string
+	regex       *xdsmatch.PrefixRegex
 }
+
+func (r chainRoute) rewritesPrefix() bool { return r.replacement != "" || r.regex != nil }
 
 // readChainRoutes returns the routes in config, a RouteConfiguration, or nil if none rewrites
 // a prefix. It omits the routes that have a regular expression or further conditions.
@@ -42,18 +47,28 @@ func readChainRoutes(config *documentNode) (all []chainRoute) {
 			if prefix == "" || len(match.protoList("headers"))+len(match.protoList("query_parameters")) > 0 {
 				continue
 			}
+			action := route.memberValue("route")
 			all = append(all, chainRoute{
 				prefix:      prefix,
 				isExact:     exact != "",
 				isSegments:  segments != "",
-				replacement: route.memberValue("route").protoString("prefix_rewrite"),
+				replacement: action.protoString("prefix_rewrite"),
+				regex:       readPrefixRegex(action.memberByProtoName("regex_rewrite")),
 			})
 		}
 	}
-	if !slices.ContainsFunc(all, func(r chainRoute) bool { return r.replacement != "" }) {
+	if !slices.ContainsFunc(all, chainRoute.rewritesPrefix) {
 		return nil
 	}
 	return all
+}
+
+// readPrefixRegex returns the regex_rewrite n, or nil unless it only replaces a prefix.
+func readPrefixRegex(n *documentNode) *xdsmatch.PrefixRegex {
+	if n == nil {
+		return nil
+	}
+	return xdsmatch.ParsePrefixRegex(n.memberValue("pattern").protoString("regex"), n.protoString("substitution"))
 }
 
 // prefixRewrite returns the change that the first matching route of c makes to path.
@@ -62,9 +77,13 @@ func (c *FilterChain) prefixRewrite(path string) authz.PrefixRewrite {
 	for _, r := range c.routes {
 		rest, hasPrefix := strings.CutPrefix(path, r.prefix)
 		mayFollow := rest == "" || (!r.isExact && (!r.isSegments || rest[0] == '/'))
-		if hasPrefix && mayFollow {
-			return query.NewPrefixRewrite(r.prefix, r.replacement, rest)
+		if !hasPrefix || !mayFollow {
+			continue
 		}
+		if r.replacement == "" {
+			return r.regex.Rewrite(path)
+		}
+		return xdsmatch.NewPrefixRewrite(r.prefix, r.replacement, rest)
 	}
 	return authz.PrefixRewrite{}
 }

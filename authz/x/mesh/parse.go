@@ -11,6 +11,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 )
 
 // ParseSpec fills in r from the JSON of its spec. Kind and Namespace must be
@@ -56,6 +57,7 @@ func (r *Rule) compile() (err error) {
 		}
 	}
 	if w.Regex != "" {
+		r.prefixRegex = xdsmatch.ParsePrefixRegex(w.Regex, w.Substitution)
 		w.Substitution = backreference.ReplaceAllString(strings.ReplaceAll(w.Substitution, "$", "$$"), "$${$1}")
 		w.compiled, err = regexp.Compile(w.Regex)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 )
 
 // PrefixRewriteOf returns the prefix rewrite that a waypoint applies to q, according to the
@@ -15,26 +16,36 @@ func PrefixRewriteOf(routes []*Route, q query.Query, path string) authz.PrefixRe
 	for _, route := range routes {
 		for _, rule := range route.Rules {
 			if (rule.Port == 0 || rule.Port == q.Port) && rule.Matches(&q) {
-				return rule.prefixRewrite(path)
+				return rule.PrefixRewrite(path)
 			}
 		}
 	}
 	return authz.PrefixRewrite{}
 }
 
-// prefixRewrite returns the change that r makes to the start of path, which it matches.
-func (r *Rule) prefixRewrite(path string) authz.PrefixRewrite {
+// PrefixRewrite returns the change that r makes to the start of path, which it matches. That
+// is the zero value unless r only replaces a prefix.
+func (r *Rule) PrefixRewrite(path string) authz.PrefixRewrite {
 	w := &r.Rewrite
-	// For an HTTPRoute, istiod replaces a prefix by "/" with a regular expression.
-	isRegex := w.Regex != "" || (w.Prefix == "/" && r.Path.segments)
-	replacesAll := w.Path != "" || r.Path.Exact != "" || r.Path.Regex != ""
-	if w.Prefix == "" || isRegex || replacesAll {
+	if w.compiled != nil {
+		return r.prefixRegex.Rewrite(path)
+	}
+	if w.Path != "" || w.Prefix == "" {
 		return authz.PrefixRewrite{}
 	}
-	matched := min(len(cmp.Or(r.Path.Prefix, "/")), len(path))
-	replacement := strings.TrimLeft(w.Prefix, " ")
-	if !strings.HasPrefix(replacement+path[matched:], "/") {
-		replacement = "/" + replacement
+	path, _, _ = strings.Cut(path, "?")
+	rest := r.afterPrefix(path)
+	return xdsmatch.NewPrefixRewrite(strings.TrimSuffix(path, rest), w.Prefix, rest)
+}
+
+// afterPrefix returns the end of path that r keeps when it replaces what it has matched.
+func (r *Rule) afterPrefix(path string) string {
+	if r.Path.Exact != "" || r.Path.Regex != "" {
+		return ""
 	}
-	return authz.PrefixRewrite{Prefix: path[:matched], Replacement: replacement}
+	rest := path[min(len(cmp.Or(r.Path.Prefix, "/")), len(path)):]
+	if r.Rewrite.Prefix == "/" && r.Path.segments {
+		return strings.TrimPrefix(rest, "/")
+	}
+	return rest
 }

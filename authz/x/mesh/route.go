@@ -9,6 +9,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 )
 
 // A Route is a VirtualService or an HTTPRoute.
@@ -61,6 +62,8 @@ type Rule struct {
 	// Mirrors lists the destinations that receive a copy of the request.
 	Mirrors []Backend
 	Rewrite Rewrite
+
+	prefixRegex *xdsmatch.PrefixRegex // nil unless Rewrite.Regex only replaces a prefix
 }
 
 // A Backend is a destination of a [Rule].
@@ -207,21 +210,6 @@ func (r *Rule) Apply(q query.Query) query.Query {
 	return q
 }
 
-// PrefixRewrite returns the change that r makes to the start of path, which it matches. That
-// is the zero value unless istiod configures the change as a prefix rewrite.
-func (r *Rule) PrefixRewrite(path string) authz.PrefixRewrite {
-	w := &r.Rewrite
-	isRegex := w.Path != "" || w.compiled != nil || (w.Prefix == "/" && r.Path.segments)
-	if isRegex {
-		return authz.PrefixRewrite{}
-	}
-	matched, _, _ := strings.Cut(path, "?")
-	if r.Path.Exact == "" && r.Path.Regex == "" {
-		matched = matched[:min(len(cmp.Or(r.Path.Prefix, "/")), len(matched))]
-	}
-	return query.NewPrefixRewrite(matched, w.Prefix, path[len(matched):])
-}
-
 func (r *Rule) rewritePath(path string) string {
 	w := &r.Rewrite
 	switch {
@@ -232,16 +220,10 @@ func (r *Rule) rewritePath(path string) string {
 		return cmp.Or(w.compiled.ReplaceAllString(path, w.Substitution), path)
 	case w.Prefix == "":
 		return path
-	case r.Path.Exact != "" || r.Path.Regex != "":
-		return w.Prefix
-	}
-	rest := path[min(len(cmp.Or(r.Path.Prefix, "/")), len(path)):]
-	if w.Prefix == "/" && r.Path.segments {
-		rest = strings.TrimPrefix(rest, "/")
 	}
 	// As in Envoy, a VirtualService that replaces /v1 with / turns /v1/a into
 	// //a.
-	return w.Prefix + rest
+	return w.Prefix + r.afterPrefix(path)
 }
 
 // Key returns a string that is equal for rules with the same behavior.

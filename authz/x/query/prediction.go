@@ -1,9 +1,6 @@
 package query
 
 import (
-	"slices"
-	"strings"
-
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
@@ -38,20 +35,6 @@ type Waypoint struct {
 	TrustedGateways []string
 	// Rewrite, if not nil, returns the change that the request's route makes to path.
 	Rewrite func(path string) authz.PrefixRewrite
-}
-
-// NewPrefixRewrite returns the change that a route with the given prefix_rewrite makes to the
-// path prefix+rest. That is the zero value if replacement is empty.
-func NewPrefixRewrite(prefix, replacement, rest string) authz.PrefixRewrite {
-	if replacement == "" {
-		return authz.PrefixRewrite{}
-	}
-	// A VirtualService cannot rewrite a prefix to "", so people use a space.
-	replacement = strings.TrimLeft(replacement, " ")
-	if !strings.HasPrefix(replacement+rest, "/") {
-		replacement = "/" + replacement
-	}
-	return authz.PrefixRewrite{Prefix: prefix, Replacement: replacement}
 }
 
 // RunsGowaypoint reports whether gowaypoint decides at w under the prediction p.
@@ -90,13 +73,7 @@ func (w *Waypoint) Distrusts(q *Query) bool {
 	if w.TrustedGateways == nil {
 		return !q.FromGateway
 	}
-	name := istioname.TrimScheme(q.ClientIdentity)
-	return name == "" || !slices.ContainsFunc(w.TrustedGateways, func(pattern string) bool {
-		prefix, isPrefix := strings.CutSuffix(pattern, "*")
-		suffix, isSuffix := strings.CutPrefix(pattern, "*")
-		return pattern == name || (isPrefix && strings.HasPrefix(name, prefix)) ||
-			(isSuffix && strings.HasSuffix(name, suffix))
-	})
+	return !istioname.MatchesAny(w.TrustedGateways, q.Identity())
 }
 
 // addChecks sets the fields of r, the HTTP request for q, that gowaypoint sets and Envoy lacks.

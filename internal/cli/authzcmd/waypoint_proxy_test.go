@@ -135,7 +135,8 @@ func TestDumpShowsTheProxy(t *testing.T) {
   "name": "main_internal", "filter_chains": [{"name": "inbound-vip|80|http|cart.shop.svc.cluster.local", "filters": [{
     "name": "envoy.filters.network.http_connection_manager", "typed_config": {
       "@type": "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
-      "route_config": {"virtual_hosts": [{"routes": [{"match": {"prefix": "/app"}, "route": {"prefix_rewrite": "/"}}]}]},
+      "route_config": {"virtual_hosts": [{"routes": [{"match": {"prefix": "/app"}, "route": {"prefix_rewrite": "/"}},
+        {"match": {"prefix": "/v1"}, "route": {"regex_rewrite": {"pattern": {"regex": "^/v1/?(.*)"}, "substitution": "/\\1"}}}]}]},
       "http_filters": [{"name": "envoy.filters.http.rbac", "typed_config": {
         "@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
         "rules": {"action": "DENY", "policies": {"ns[shop]-policy[p]-rule[0]": {
@@ -146,6 +147,7 @@ func TestDumpShowsTheProxy(t *testing.T) {
 		{"gowaypoint", dump("gowaypoint"), check, exitDenied, "a backend may read"},
 		{"Envoy", dump("envoy"), check + " -o json", exitOK, "gowaypoint denies this request"},
 		{"rewrite that splits a segment", dump("gowaypoint"), "check dump.json --path /appadmin", exitDenied, "the route rewrites its prefix"},
+		{"expression that splits a segment", dump("gowaypoint"), "check dump.json --path /v1admin", exitDenied, "the route rewrites its prefix"},
 		{"rewrite of a whole segment", dump("gowaypoint"), "check dump.json --path /app/cart", exitOK, "ALLOW"},
 		{"no name", dump(""), check, exitError, dependsOnProxy},
 		{"no name and no difference", dump(""), "check dump.json --path /cart", exitOK, "ALLOW"},
@@ -158,7 +160,12 @@ func TestCommandsFollowStricterGrants(t *testing.T) {
 	}
 	rewrite := objectYAML("networking.istio.io/v1", "VirtualService", "cart", "",
 		"hosts: [cart], http: [{match: [{uri: {prefix: /app}}], rewrite: {uri: /}, route: [{destination: {host: cart}}]}]")
-	deniesBehindRewrite := rewrite + policyYAML("p", cartTargetRef+strings.Replace(deniesExactly, "/admin", "/app/admin", 1))
+	deniesAppAdmin := policyYAML("p", cartTargetRef+strings.Replace(deniesExactly, "/admin", "/app/admin", 1))
+	deniesBehindRewrite := rewrite + deniesAppAdmin
+	deniesBehindRegex := strings.Replace(deniesBehindRewrite, "{uri: /}", `{uriRegexRewrite: {match: '^/app/?(.*)$', rewrite: '/\1'}}`, 1)
+	deniesBehindHTTPRoute := deniesAppAdmin + objectYAML("gateway.networking.k8s.io/v1", "HTTPRoute", "cart", "",
+		`parentRefs: [{kind: Service, group: "", name: cart}], rules: [{matches: [{path: {value: /app}}], backendRefs: [{name: cart, port: 80}], `+
+			`filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]}]`)
 	office := allowRulesYAML("p", cartTargetRef, "{from: [{source: {remoteIpBlocks: [198.51.100.0/24]}}]}")
 	ingress := gatewayYAML("edge", "istio", "")
 	var all []commandCase
@@ -170,6 +177,8 @@ func TestCommandsFollowStricterGrants(t *testing.T) {
 		{"suffix in a parameter", allowsPaths("'*.css'"), predictedRequest{"web/front", "/admin;.css", ""}, isDenied},
 		{"escaped slash", allowsPaths("'/users/{*}'"), predictedRequest{"web/front", "/users/a%2Fb", ""}, isDenied},
 		{"split segment", deniesBehindRewrite, predictedRequest{"web/front", "/appadmin", ""}, isDenied},
+		{"segment that an expression splits", deniesBehindRegex, predictedRequest{"web/front", "/appadmin", ""}, isDenied},
+		{"dots behind an HTTPRoute", deniesBehindHTTPRoute, predictedRequest{"web/front", "/app/..%2Fadmin", ""}, isDenied},
 		{"whole segment", deniesBehindRewrite, predictedRequest{"web/front", "/app/cart", ""}, isAllowed},
 		{"address from an application", office, predictedRequest{"shop/cart", "/", "198.51.100.7"}, isDenied},
 		{"address from a gateway", office + ingress, predictedRequest{"shop/edge-istio", "/", "198.51.100.7"}, isAllowed},
@@ -217,6 +226,7 @@ func TestDiffTriesNamedValuesOnGowaypoint(t *testing.T) {
 		{"exempted prefix", deny("paths: ['/admin*']"), deny("paths: ['/admin*'], notPaths: ['/Admin*']"), opens},
 		{"exempted host", deny("hosts: [a.example]"), deny("hosts: [a.example], notHosts: ['a.example:80']"), opens},
 		{"granted escape", allowPaths("'/users/{*}'"), allowPaths("'/users/{*}', /users/a%2Fb"), opens},
+		{"denial in another spelling", allowPaths("/health"), allowPaths("/health") + deny("paths: [/Health/]"), "ALLOWED -> DENIED"},
 		{"harmless edit", deny("paths: [/a, /b]"), deny("paths: [/b, /a, /a]"), plainProof},
 	} {
 		code := exitDenied
