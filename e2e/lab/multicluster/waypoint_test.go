@@ -191,8 +191,6 @@ spec:
   selector: {matchLabels: {app: cart}}
   rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]
 `
-		fix = `kubectl patch authorizationpolicy through-waypoint -n shop --type json -p '[{"op": "add",
-"path": "/spec/rules/0/from/0/source/principals/-", "value": "cluster.local/ns/shop/sa/cart-waypoint"}]'`
 		apply = "waypoint apply --service-account cart -n shop --image " + lab.WaypointImage + " --yes"
 		// After a failure, cart may still use the new waypoint, which may have no pods.
 		cleanUp = `kubectl delete authorizationpolicy through-waypoint -n shop &&
@@ -200,6 +198,7 @@ kubectl label service cart -n shop --overwrite istio.io/use-waypoint=waypoint is
 kubectl annotate service cart -n shop istio.io/use-waypoint-canary-weight- gowaypoint.io/waypoint-before- &&
 kubectl delete gateway.gateway.networking.k8s.io cart-waypoint -n shop --ignore-not-found`
 	)
+	fixedPolicy := strings.Replace(policy, "sa/waypoint", "sa/waypoint, cluster.local/ns/shop/sa/cart-waypoint", 1)
 	m.apply(t, policy)
 	t.Cleanup(func() {
 		for _, c := range m.Clusters() {
@@ -207,7 +206,7 @@ kubectl delete gateway.gateway.networking.k8s.io cart-waypoint -n shop --ignore-
 		}
 		m.front.expect(t, m.get(80).showingHop(), "200 east X-Hop=east", "200 west X-Hop=east")
 	})
-	run(t, m.East, fix)
+	testutil.NoError(t, m.East.Apply(t.Context(), fixedPolicy))
 	out, err := m.East.RunShellCommand(t.Context(), apply)
 	if err == nil {
 		t.Errorf("apply succeeded although West denies the new waypoint:\n%s", out)
@@ -218,7 +217,7 @@ kubectl delete gateway.gateway.networking.k8s.io cart-waypoint -n shop --ignore-
 	m.front.expect(t, m.get(90), "east", "west")
 
 	// Follow its advice.
-	run(t, m.West, fix)
+	testutil.NoError(t, m.West.Apply(t.Context(), fixedPolicy))
 	for _, c := range m.Clusters() {
 		if err := containsAll(run(t, c, apply+" --other-clusters-prepared"), "were not verified"); err != nil {
 			t.Error(err)
