@@ -24,9 +24,14 @@ type authenticator struct {
 	claimHeaders []string
 }
 
+// proxies returns the waypoint and the sidecar that a stands in for.
+func (a *application) proxies() []*manifest.Target {
+	return []*manifest.Target{&a.waypoint, {Target: a.sidecar}}
+}
+
 func (a *application) authenticator() *authenticator {
 	auth := &authenticator{}
-	for _, target := range []*manifest.Target{&a.waypoint, {Target: a.sidecar}} {
+	for _, target := range a.proxies() {
 		if rules := jwtsim.JWTRulesForTarget(a.set, target); len(rules) > 0 {
 			auth.filters = append(auth.filters, rules)
 		}
