@@ -147,17 +147,38 @@ func TestLongChecksResume(t *testing.T) {
 		{"a part draws the chart", "mkdir -p docs/images && EDIT=docs/images/benchmark.svg .ci/long bench", 0, 1},
 		{"the other parts still count", ".ci/long", 0, 0},
 		{"a named part runs, and fails", "FAIL=soak .ci/long soak", 1, 1},
-		{"it is pending again", ".ci/long --list | grep -c pending | grep -x 1 && .ci/long", 0, 1},
+		{"it runs again", ".ci/long --list | grep -c ^failed | grep -x 1 && .ci/long", 0, 1},
 		{"an uncommitted edit", "echo edit >>waypoint/server.go && .ci/long", 0, parts},
 		{"the edit is undone", "git checkout -q waypoint && .ci/long", 0, 0},
 		{"a new file", "touch waypoint/new.go && .ci/long", 0, parts},
-		{"an edit during a part", "EDIT=waypoint/new.go .ci/long soak", 1, 1},
+		{"an edit during a part", "rm waypoint/new.go && EDIT=waypoint/new.go .ci/long soak", 1, 1},
 	} {
 		out, code := r.run(c.command)
 		if calls := r.calls(); code != c.code || len(calls) != c.calls {
 			t.Fatalf("%s: exit code %d after the calls %q, want %d after %d calls:\n%s",
 				c.name, code, calls, c.code, c.calls, out)
 		}
+	}
+}
+
+func TestLongChecksContinueAfterAFix(t *testing.T) {
+	r := newRepository(t)
+	first := strings.TrimSpace(r.mustRun("git rev-parse --short=9 HEAD"))
+	r.mustRun(".ci/long race soak")
+	r.commit("waypoint/server.go")
+	r.mustRun(".ci/long race && MESHES=1 .ci/long meshes")
+	r.commit("waypoint/server.go")
+
+	list := strings.Join(strings.Fields(r.mustRun(`.ci/long --list | sed -E 's/in [0-9]+ s, //'`)), " ")
+	for _, want := range []string{"older soak passed on " + first + " later commits: 2", "pending meshes"} {
+		if !strings.Contains(list, want) {
+			t.Errorf("the list lacks %q:\n%s", want, list)
+		}
+	}
+	r.calls()
+	r.mustRun(".ci/long")
+	if calls := r.calls(); calls[0] != "test-alone" || strings.Join(calls[len(calls)-2:], " ") != "soak race" {
+		t.Errorf("calls = %q, want the pending parts first, and then the oldest", calls)
 	}
 }
 
