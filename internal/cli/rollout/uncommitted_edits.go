@@ -24,7 +24,9 @@ type unreadManifest struct {
 
 // findUncommittedEdits compares the policies and extensions that name the waypoint w,
 // whose pods have the given principal, with their manifests.
-func (sn *Snapshot) findUncommittedEdits(w waypointRef, principal string) (edits []uncommittedEdit, unknown []unreadManifest) {
+func (sn *Snapshot) findUncommittedEdits(
+	w waypointRef, principal string,
+) (edits []uncommittedEdit, unknown []unreadManifest) {
 	for _, o := range sn.allPolicies() {
 		if o.knownManager() == "" || o.Kind == "Telemetry" || o.isDryRun() {
 			continue
