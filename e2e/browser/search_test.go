@@ -29,7 +29,8 @@ func TestSearchFindsWhatRowsShow(t *testing.T) {
 	for range 3 {
 		sendRequest(t, http.MethodPost, d.trafficURL+"/cart?item=7", http.Header{"X-Demo-To": {"cart.shop"}})
 	}
-	sendRequest(t, http.MethodDelete, d.trafficURL+"/item", http.Header{"X-Demo-To": {"stock.shop"}})
+	const id = "order-503db"
+	sendRequest(t, http.MethodDelete, d.trafficURL+"/item", http.Header{"X-Demo-To": {"stock.shop"}, "X-Request-Id": {id}})
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open=cart.shop.svc.cluster.local"))
 	waitForText(ctx, t, "#services .policies", "(no policy matched)3 denials")
@@ -44,6 +45,9 @@ func TestSearchFindsWhatRowsShow(t *testing.T) {
 	for _, c := range [][3]string{
 		{"text", "POST /cart", "3 requests listed"},
 		{"text", "delete", "1 request listed"},
+		{"text", "503db", "No denied or failed requests match"},
+		{"text", id, "1 request listed"},
+		{"text", "/cart%3Fitem=7", "3 requests listed"},
 		{"text", "/cart?item=7", "3 requests listed"},
 		{"text", "http://cart.shop/cart?item=7", "3 requests listed"},
 		{"text", "cart.shop:80 denied 403", "3 requests listed"},
@@ -56,6 +60,9 @@ func TestSearchFindsWhatRowsShow(t *testing.T) {
 		waitForValue(ctx, t, `document.querySelector("#filter [name=`+c[0]+`]").value`, c[1])
 		waitForText(ctx, t, "#tap", c[2])
 	}
+	shownTime := evaluateScript[string](ctx, t, `document.querySelector("#requests .time").firstChild.textContent`)
+	setView(ctx, t, url.Values{"tab": {"requests"}, "text": {"DELETE " + shownTime}})
+	waitForText(ctx, t, "#tap", "1 request listed")
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)
 	}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 
@@ -220,4 +221,24 @@ spec:
 		window.shownTime = createRequestRow({request, count: 1}).firstChild.firstChild.textContent.slice(-8);
 	}), true`)
 	waitForValue(ctx, t, "window.shownTime", "12:00:00")
+}
+
+// TestEndedConnectionsDoNotHideAllowedOnes has a client whose old connections are
+// denied, as by a policy edit, while another client opens fewer new ones.
+func TestEndedConnectionsDoNotHideAllowedOnes(t *testing.T) {
+	d := startDemo(t, filepath.Join("testdata", "database.yaml"))
+	const topFormat = `{"at": %q, "since": "2020-01-01T00:00:00Z", "state": "LIVE", "connections": [
+		{"caller": "reports", "service": "db.shop.svc.cluster.local", "port": 5432,
+			"open": 0, "new": 100000, "denied": %d, "errors": 0, "received": 0, "sent": 0},
+		{"caller": "orders", "service": "db.shop.svc.cluster.local", "port": 5432,
+			"open": 0, "new": %d, "denied": 0, "errors": 0, "received": 0, "sent": 0}]}`
+	address := stubGrowingResponses(t, d, func(polls int) map[string]string {
+		at := time.Date(2020, time.January, 1, 0, 0, 2*polls, 0, time.UTC).Format(time.RFC3339)
+		return map[string]string{"/top": fmt.Sprintf(topFormat, at, 20*polls, 2*polls)}
+	})
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(address+"/#search=db.shop"))
+	const rowScript = `[...document.querySelectorAll("#services .value")].slice(0, 4).map(e => e.textContent)`
+	waitForValue(ctx, t, rowScript, "✓ ready,1.0 conn/s,0%,10")
+	waitForText(ctx, t, `#connections [data-key$="reports"]`, "0 10/s")
 }

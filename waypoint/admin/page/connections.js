@@ -92,15 +92,16 @@ function createRow({label, className}) {
 function updateRow(tr, {tcp, tcpTotal}, {seconds}, stale) {
   const [, open, opened, received, sent, denied, failed] = tr.children;
   setText(find(open, '.total'), stale ? '–' : String(tcp.open));
+  // Each rate starts with a space, or a total of 1 and 0.1/s would be copied and read aloud as "10.1/s".
   /** @param {Element} cell @param {keyof TCPCounts} name @param {string} [ifPositive] a class */
   const setCount = (cell, name, ifPositive = '') => {
     setText(find(cell, '.total'), String(tcpTotal[name]), `total ${tcpTotal[name] ? ifPositive : ''}`);
-    setText(find(cell, '.rate'), tcp[name] ? `${formatRate(tcp[name] / seconds)}/s` : '');
+    setText(find(cell, '.rate'), tcp[name] ? ` ${formatRate(tcp[name] / seconds)}/s` : '');
   };
   /** @param {Element} cell @param {keyof TCPCounts} name */
   const setBytes = (cell, name) => {
     setText(find(cell, '.total'), formatBytes(tcpTotal[name]));
-    setText(find(cell, '.rate'), tcp[name] ? `${formatBytes(tcp[name] / seconds)}/s` : '');
+    setText(find(cell, '.rate'), tcp[name] ? ` ${formatBytes(tcp[name] / seconds)}/s` : '');
     setAttributes(cell, {title: plural(tcpTotal[name], 'byte')});
   };
   setCount(opened, 'new');

@@ -2,6 +2,7 @@
 // Groups requests that failed or were denied in the same way.
 import {textsOf} from './request-row.js';
 import * as search from './search.js';
+import * as view from './view.js';
 
 /** @typedef {import('./request-row.js').Request} Request */
 
@@ -46,5 +47,9 @@ export function variedFirst(groups) {
 /** Reports whether a policy denied r. @param {Request} r */
 export const isDenial = r => r.verdict === 'denied' && !r.cause;
 
-/** Reports whether r has each word of a search. @param {Request} r @param {import('./view.js').Setting} setting */
-export const matchesSearch = (r, setting) => search.matches(setting, textsOf(r));
+/**
+ * Reports whether r has each word of a search, or the search is r's ID. An ID matches
+ * only as a whole, because a random one often contains a word such as "db" or "503".
+ * @param {Request} r @param {view.Setting} setting
+ */
+export const matchesSearch = (r, setting) => view.get(setting).trim() === r.id || search.matches(setting, textsOf(r));

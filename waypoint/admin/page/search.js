@@ -4,7 +4,7 @@ import {shortHost} from './format.js';
 import * as view from './view.js';
 
 /** The proxy keeps no query, so a pasted path must do without it. @param {string} word */
-const withoutQuery = word => word.startsWith('/') ? word.replace(/[?#].*/, '') : word;
+const withoutQuery = word => word.startsWith('/') ? word.replace(/([?#]|%3f).*/, '') : word;
 
 /** Splits a pasted URL into its host and its path. @param {string} word */
 const splitURL = word => word.match(/^https?:\/\/([^/?#]+)(.*)$/)?.slice(1).filter(part => !/^[?#]/.test(part)) || [word];
