@@ -1,4 +1,4 @@
-# A Lua guard that crashes, a rate limit with a typo, a weighted route and a Service without pods.
+# A Lua script that crashes, a rate limit with a typo, a weighted route and a Service without pods.
 apiVersion: v1
 kind: Service
 metadata: {name: guarded}
@@ -65,9 +65,10 @@ metadata: {name: guard}
 spec:
   targetRefs: [{kind: Service, group: "", name: guarded}]
   lua:
+    # A script fails open only if it cannot reject a request.
     inlineCode: |
       function envoy_on_request(h)
-        if h:headers():get("x-key"):lower() ~= "a" then h:respond({[":status"] = "401"}, "") end
+        h:headers():replace("x-key", h:headers():get("x-key"):lower())
       end
 ---
 apiVersion: extensions.istio.io/v1alpha1
