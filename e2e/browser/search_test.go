@@ -30,7 +30,8 @@ func TestSearchFindsWhatRowsShow(t *testing.T) {
 		sendRequest(t, http.MethodPost, d.trafficURL+"/cart?item=7", http.Header{"X-Demo-To": {"cart.shop"}})
 	}
 	const id = "order-503db"
-	sendRequest(t, http.MethodDelete, d.trafficURL+"/item", http.Header{"X-Demo-To": {"stock.shop"}, "X-Request-Id": {id}})
+	sendRequest(t, http.MethodDelete, d.trafficURL+"/item",
+		http.Header{"X-Demo-To": {"stock.shop"}, "X-Request-Id": {id}})
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open=cart.shop.svc.cluster.local"))
 	waitForText(ctx, t, "#services .policies", "(no policy matched)3 denials")

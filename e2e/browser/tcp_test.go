@@ -64,7 +64,8 @@ func TestUIShowsTCPConnections(t *testing.T) {
 	sendRequest(t, http.MethodGet, d.trafficURL+"/query", toDatabaseAs("shop/reports"))
 	sendRequest(t, http.MethodGet, d.trafficURL+"/query", toDatabaseAs("web/crawler"))
 	waitForScript(ctx, t, `document.querySelector('#connections [data-key$="/crawler"] .warn')`)
-	waitForScript(ctx, t, `document.querySelector('#connections [data-key$="/reports"]').cells[3].textContent.endsWith("/s")`)
+	waitForScript(ctx, t,
+		`document.querySelector('#connections [data-key$="/reports"]').cells[3].textContent.endsWith("/s")`)
 	click(ctx, t, `#services button[title^="db.shop"]`) // closes the details
 	checkPageLayouts(ctx, t, "tcp")
 	if list := scriptErrors(); len(list) > 0 {
