@@ -47,14 +47,19 @@ func (sn *Snapshot) shareOf(o *kubeObject, w waypointRef) (percent int, uses boo
 	return 0, false
 }
 
-// hostsWithCanary returns a function that reports whether the Service or ServiceEntry
-// with a given host has a canary. Its weight does not matter, because open connections
-// outlast a change of that.
-func (sn *Snapshot) hostsWithCanary() func(host string) bool {
+// hostsSharedWith returns a function that reports whether the Service or ServiceEntry
+// with a given host has a canary, and so sends new connections to a waypoint other than
+// w. That may be all of them, because open connections outlast a change of the weight.
+func (sn *Snapshot) hostsSharedWith(w waypointRef) func(host string) bool {
 	var split []istio.Object
+	objects := sn.objects()
 	for _, n := range sn.namespaces() {
 		for _, o := range slices.Concat(n.Services, n.entries) {
-			if canary, _ := declaredCanary(&o, &n.Namespace); canary != noWaypoint {
+			canary, percentElsewhere := sn.canaryOf(objects, o.key())
+			if canary == w {
+				percentElsewhere = 100 - percentElsewhere
+			}
+			if percentElsewhere > 0 {
 				split = append(split, o.destination())
 			}
 		}

@@ -34,8 +34,8 @@ func (sn *Snapshot) deployedManifest(o *kubeObject) (jsonObject, error) {
 	switch {
 	case o.helmRelease() != "":
 		return sn.releasedManifest(o)
-	case o.isAppliedServerSide():
-		return nil, nil // any record of client-side apply is outdated
+	case o.isAppliedServerSide() && o.serverSideEntry()["manager"] != "kubectl":
+		return nil, nil // the API server updates the record of client-side apply for no other manager
 	}
 	return o.lastApplied(), nil
 }
@@ -98,12 +98,31 @@ func (o *kubeObject) lastApplied() (manifest jsonObject) {
 	return manifest
 }
 
+// isWrittenWithRecord reports whether o is deployed with client-side apply, and only the
+// manager that wrote its record has written the field at path.
+func (o *kubeObject) isWrittenWithRecord(path []string) bool {
+	if o.helmRelease() != "" || o.isAppliedServerSide() {
+		return false // an edit by hand has left the record
+	}
+	writers := o.ownersOf([]string{"metadata", "annotations", lastAppliedAnnotation})
+	isWriter := func(owner jsonObject) bool {
+		return slices.ContainsFunc(writers, func(w jsonObject) bool { return w["manager"] == owner["manager"] })
+	}
+	others := slices.DeleteFunc(o.ownersOf(path), isWriter)
+	return len(writers) > 0 && len(others) == 0
+}
+
+// ownersOf returns the entries in the managedFields of o that list the field at path.
+func (o *kubeObject) ownersOf(path []string) []jsonObject {
+	return slices.DeleteFunc(slices.Clone(o.Metadata.ManagedFields), func(entry jsonObject) bool {
+		return lookupPath(entry, ownedFieldPath(path)...) == nil
+	})
+}
+
 // isOwnedByInstaller reports whether a tool that installs manifests owns the field
 // of o at path.
 func (o *kubeObject) isOwnedByInstaller(path []string) bool {
-	return slices.ContainsFunc(o.Metadata.ManagedFields, func(entry jsonObject) bool {
-		return isInstaller(entry) && lookupPath(entry, ownedFieldPath(path)...) != nil
-	})
+	return slices.ContainsFunc(o.ownersOf(path), isInstaller)
 }
 
 // ownedFieldPath returns the path at which an entry of managedFields lists the field at path.

@@ -20,9 +20,13 @@ type manifestEdit struct {
 
 // targetEdit returns the edit that makes the policy or extension o target w too.
 func targetEdit(o *kubeObject, w waypointRef) manifestEdit {
+	action := "add Gateway " + w.name + " to the targetRefs"
+	if o.Spec.TargetRef != nil && !o.targetsGateway(w.name) { // the two fields are exclusive
+		action = "turn targetRef into the list targetRefs, and add Gateway " + w.name + " to it"
+	}
 	return manifestEdit{
 		object: o,
-		action: "add Gateway " + w.name + " to the targetRefs",
+		action: action,
 		text:   "{group: gateway.networking.k8s.io, kind: Gateway, name: " + w.name + "}",
 	}
 }
@@ -83,7 +87,8 @@ func (c *comparison) labelToPin(step *KubectlStep) string {
 		return ""
 	}
 	present := c.cluster.effectiveWaypoint(moved)
-	if present == c.waypoint || !c.cluster.hasGateway(present) || c.wouldOptOut(moved) {
+	usesLocalWaypoint := c.cluster.hasGateway(present) && c.cluster.hasWaypoint(moved)
+	if present == c.waypoint || !usesLocalWaypoint || c.wouldOptOut(moved) {
 		return ""
 	}
 	pin := fmt.Sprintf("%s the label %s=%s", subject, useWaypointLabel, present.name)

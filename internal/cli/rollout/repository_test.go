@@ -234,7 +234,9 @@ func (r *repository) deploy(key string) {
 	}
 	if tool.keepsRecord {
 		record := encodeJSON(encodeJSON(r.deployed[key]))
-		r.live[key] = withField(r.live[key], "metadata|annotations|"+lastAppliedAnnotation, record)
+		f := field{key, "metadata|annotations|" + lastAppliedAnnotation}
+		r.live[key] = withField(r.live[key], f.path, record)
+		r.toolOwns[f] = true
 	}
 }
 

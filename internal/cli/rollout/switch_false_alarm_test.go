@@ -90,3 +90,28 @@ func TestClientsOfCanaryMayReconnectElsewhere(t *testing.T) {
 		}
 	}
 }
+
+func TestStoppedTrafficIsUndoneIfClientsMustReturn(t *testing.T) {
+	for _, c := range []struct {
+		canary, weight, switched string
+		isUndone                 bool
+	}{
+		{"own", "0", "waypoint", true},
+		{"own", "0", "own", false}, // its connections date from another weight
+		{"own", "100", "own", true},
+		{"own", "100", "waypoint", false},
+		{"deleted", "10", "waypoint", true},
+	} {
+		shop := newShop(t, byHand, byHand, "namespace")
+		shop.writeGateway(byHand, "own")
+		shop.write(byHand, "label Service shop/cart %s=%s", canaryLabel, c.canary)
+		shop.write(byHand, "annotate Service shop/cart %s=%s", canaryWeightAnnotation, c.weight)
+		sn := (&scenario{t: t, objects: shop.sync().live, version: "1.31.0"}).snapshot("shop")
+		r := sn.PlanSwitch(c.switched, "a/next", false).newRun(sn.kubectl, SwitchOptions{})
+		r.before = newSample([]routeTraffic{{service: "cart", client: "shop/web", ok: 300}})
+		r.after = newSample(nil)
+		if err := r.regression(true); (err != nil) != c.isUndone {
+			t.Errorf("%s%% to %s, at %s: got %v, want undone = %v", c.weight, c.canary, c.switched, err, c.isUndone)
+		}
+	}
+}

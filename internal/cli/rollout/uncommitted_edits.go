@@ -88,15 +88,18 @@ func mentionOf(o *kubeObject, w waypointRef, principal string) mention {
 // the mention m, which o has. It returns "" if nothing suggests that.
 func (sn *Snapshot) compareWithManifest(o *kubeObject, m mention) (string, error) {
 	manifest, err := sn.deployedManifest(o)
+	path := []string{"spec", m.field}
 	switch {
 	case manifest != nil && m.isIn(newKubeObject(manifest)):
+		return "", nil
+	case o.isWrittenWithRecord(path): // a mutating webhook adds m to each deployment
 		return "", nil
 	case manifest != nil:
 		return m.description + " only in the cluster", nil
 	// Without the manifest, an edit shows only in that the tool no longer owns the field.
-	case len(o.Metadata.ManagedFields) == 0, o.isOwnedByInstaller([]string{"spec", m.field}):
+	case len(o.Metadata.ManagedFields) == 0, o.isOwnedByInstaller(path):
 		return "", nil
-	case o.isAppliedServerSide():
+	case o.isAppliedServerSide() && len(o.ownersOf(path)) > 0: // a webhook's field has no owner
 		return m.description + ", but that field was edited in the cluster", nil
 	}
 	// Other tools do not regain a field when their manifest catches up with it.

@@ -80,3 +80,38 @@ func TestAdviceForManagedObjectNamesManifest(t *testing.T) {
 		}
 	}
 }
+
+// A mutating webhook edits each deployment, and comes to own no field. With Helm, that
+// looks like an edit by an earlier release of apply, which kept the field's owners.
+func TestEditByWebhook(t *testing.T) {
+	t.Parallel()
+	const onGateway = "targetRefs: [{GATEWAY: waypoint}], ONLY_GET"
+	for _, tool := range allTools {
+		for _, c := range []struct{ name, deployed, mutated string }{
+			{"new field", "ONLY_GET", onGateway},
+			{"principal", strings.Replace(cartAdmitsWaypoint, "sa/waypoint", "sa/web", 1), cartAdmitsWaypoint},
+		} {
+			r := newShop(t, tool, tool, "namespace")
+			r.write(tool, "patch AuthorizationPolicy shop/p {spec: {%s}}", c.deployed)
+			cluster := &scenario{t: t, objects: r.sync().live}
+			cluster.run([]string{"patch", "AuthorizationPolicy", "shop/p", "spec: {" + c.mutated + "}"})
+			status, wantsFailure := r.status("waypoint"), tool.manager == "helm"
+			if strings.Contains(status, "next sync") != wantsFailure {
+				t.Errorf("%s, %s: got this status, want a failure = %v:\n%s", tool.name, c.name, wantsFailure, status)
+			}
+		}
+	}
+}
+
+// Client-side apply does not remove the entry of an earlier server-side apply.
+func TestKubectlInBothModesPasses(t *testing.T) {
+	r := newShop(t, plainKubectl, plainKubectl, "namespace")
+	r.write(plainKubectl, "patch AuthorizationPolicy shop/p {spec: {targetRefs: [{GATEWAY: waypoint}], ONLY_GET}}")
+	const key = "AuthorizationPolicy shop/p"
+	earlier := r.parse(`{manager: kubectl, operation: Apply, fieldsV1: {"f:spec": {"f:rules": {}}}}`)
+	owners := append([]jsonObject{earlier}, r.sync().managedFields(key)...)
+	r.live[key] = withField(r.live[key], "metadata|managedFields", encodeJSON(owners))
+	if status := r.status("waypoint"); strings.Contains(status, "next sync") {
+		t.Errorf("got this status, want no failure:\n%s", status)
+	}
+}
