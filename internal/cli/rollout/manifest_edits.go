@@ -65,15 +65,16 @@ func (c *comparison) addLabelsToPin(steps []KubectlStep) {
 		if step.target == nil || step.target.knownManager() == "" {
 			continue
 		}
-		if pin := c.labelToPin(&step); pin != "" {
-			addOnce(&c.Fixes, "in the same deployment, give %s, so that a revert also moves the traffic back", pin)
+		if advice := c.revertAdvice(&step); advice != "" {
+			addOnce(&c.Fixes, "%s", advice)
 		}
 	}
 }
 
-// labelToPin names the object that step moves to the waypoint, and the fields that
-// keep it where it is. It returns "" for any other step.
-func (c *comparison) labelToPin(step *KubectlStep) string {
+// revertAdvice asks for the fields that keep the object that step moves where it is.
+// If no label can do that, it asks for a rollback before the revert. It returns "" for
+// a step that moves nothing from another waypoint.
+func (c *comparison) revertAdvice(step *KubectlStep) string {
 	// The target of a step may have the labels of earlier steps.
 	moved, patch := c.today.object(step.target.key()), step.patch.mergePatch
 	subject := describeObject(step.target)
@@ -87,15 +88,17 @@ func (c *comparison) labelToPin(step *KubectlStep) string {
 		return ""
 	}
 	present := c.cluster.effectiveWaypoint(moved)
-	usesLocalWaypoint := c.cluster.hasGateway(present) && c.cluster.hasWaypoint(moved)
-	if present == c.waypoint || !usesLocalWaypoint || c.wouldOptOut(moved) {
+	if present == c.waypoint || !c.cluster.hasWaypoint(moved) {
 		return ""
+	}
+	if !c.cluster.hasGateway(present) || c.wouldOptOut(moved) {
+		return fmt.Sprintf(`before any revert of that deployment, move %s back with "waypoint canary 0%%"`, subject)
 	}
 	pin := fmt.Sprintf("%s the label %s=%s", subject, useWaypointLabel, present.name)
 	if moved.Kind == "Service" {
 		pin += fmt.Sprintf(` and the annotation %s="0"`, canaryWeightAnnotation)
 	}
-	return pin
+	return "in the same deployment, give " + pin + ", so that a revert also moves the traffic back"
 }
 
 // wouldOptOut reports whether a label for its present waypoint would exempt the Service

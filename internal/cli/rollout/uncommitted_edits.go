@@ -32,7 +32,7 @@ func (sn *Snapshot) findUncommittedEdits(
 			continue
 		}
 		m := mentionOf(&o, w, principal)
-		if !m.isIn(&o) {
+		if m.count(&o) == 0 {
 			continue
 		}
 		name := describeObjectFrom(w.namespace, &o)
@@ -51,7 +51,7 @@ func (sn *Snapshot) findUncommittedEdits(
 type mention struct {
 	description string
 	field       string // of the spec
-	isIn        func(*kubeObject) bool
+	count       func(*kubeObject) int
 	edit        manifestEdit // that adds it
 }
 
@@ -62,8 +62,13 @@ func mentionOf(o *kubeObject, w waypointRef, principal string) mention {
 		m := mention{
 			description: "targets waypoint " + w.String(),
 			field:       "targetRefs",
-			isIn:        func(p *kubeObject) bool { return o.namespace() == w.namespace && p.targetsGateway(w.name) },
-			edit:        targetEdit(o, w),
+			count: func(p *kubeObject) int {
+				if o.namespace() == w.namespace && p.targetsGateway(w.name) {
+					return 1
+				}
+				return 0
+			},
+			edit: targetEdit(o, w),
 		}
 		if o.Spec.TargetRef != nil {
 			m.field = "targetRef"
@@ -74,11 +79,11 @@ func mentionOf(o *kubeObject, w waypointRef, principal string) mention {
 	return mention{
 		description: "names the principal of waypoint " + w.String(),
 		field:       "rules",
-		isIn: func(p *kubeObject) bool {
+		count: func(p *kubeObject) int {
 			// A policy may use an alias of the trust domain, or the field serviceAccounts.
 			rules := encodeJSON(p.spec["rules"])
-			return strings.Contains(rules, identity.Path()+`"`) ||
-				strings.Contains(rules, `"`+identity.Namespace+"/"+identity.ServiceAccount+`"`)
+			return strings.Count(rules, identity.Path()+`"`) +
+				strings.Count(rules, `"`+identity.Namespace+"/"+identity.ServiceAccount+`"`)
 		},
 		edit: manifestEdit{object: o, action: "add the principal " + principal + " to the same rules"},
 	}
@@ -90,7 +95,7 @@ func (sn *Snapshot) compareWithManifest(o *kubeObject, m mention) (string, error
 	manifest, err := sn.deployedManifest(o)
 	path := []string{"spec", m.field}
 	switch {
-	case manifest != nil && m.isIn(newKubeObject(manifest)):
+	case manifest != nil && m.count(newKubeObject(manifest)) >= m.count(o):
 		return "", nil
 	case o.isWrittenWithRecord(path): // a mutating webhook adds m to each deployment
 		return "", nil

@@ -21,10 +21,17 @@ func (r *repository) patchLive(name, spec string) {
 func TestEditThatManifestLacksFails(t *testing.T) {
 	t.Parallel()
 	const risk = "whose next sync would undo that"
+	// One rule admits the new waypoint on another port, and the second the given waypoints.
+	twoRules := func(principals string) string {
+		return "selector: {matchLabels: {app: cart}}, rules: [" +
+			"{from: [{source: {principals: [" + principalPrefix + `own]}}], to: [{operation: {ports: ["9090"]}}]}, ` +
+			"{from: [{source: {principals: [" + principals + "]}}]}]"
+	}
 	for _, tool := range allTools {
 		for _, c := range []struct{ name, deployed, patched string }{
 			{"target", "targetRefs: [{GATEWAY: waypoint}], ONLY_GET", "targetRefs: [{GATEWAY: waypoint}, {GATEWAY: own}]"},
 			{"principal", cartAdmitsWaypoint, strings.Replace(cartAdmitsWaypoint, "waypoint]", "waypoint, "+principalPrefix+"own]", 1)},
+			{"second rule", twoRules(principalPrefix + "waypoint"), twoRules(principalPrefix + "waypoint, " + principalPrefix + "own")},
 		} {
 			t.Run(tool.name+"/"+c.name, func(t *testing.T) {
 				r := newShop(t, tool, tool, "namespace")
@@ -48,6 +55,19 @@ func TestEditThatManifestLacksFails(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestFixAsksForRollbackIfNoLabelCanHoldService(t *testing.T) {
+	r := newShop(t, plainKubectl, plainKubectl, "namespace")
+	r.write(plainKubectl, "patch AuthorizationPolicy shop/p {spec: {%s}}", cartAdmitsWaypoint)
+	expectLine(t, "a waypoint in the namespace", r.sync().plan("apply own cart 100").Fixes,
+		"give Service cart the label istio.io/use-waypoint=waypoint")
+
+	r.write(plainKubectl, "label Namespace /shop istio.io/use-waypoint-namespace=infra")
+	admitsShared := strings.Replace(cartAdmitsWaypoint, "ns/shop/", "ns/infra/", 1)
+	r.write(plainKubectl, "patch AuthorizationPolicy shop/p {spec: {%s}}", admitsShared)
+	expectLine(t, "a waypoint in another namespace", r.sync().plan("apply own cart 100").Fixes,
+		`before any revert of that deployment, move Service cart back with "waypoint canary 0%"`)
 }
 
 func TestEditOfUnreadableReleaseIsNotChecked(t *testing.T) {
