@@ -71,7 +71,7 @@ func isAmbiguousName(name string) bool {
 // as session_timeout, and not that of a session or its ID.
 func isAboutSession(name string) bool {
 	_, rest, found := strings.Cut(name, "session")
-	if !found || len(rest) < len("_ttl") || !strings.Contains("-_.", rest[:1]) {
+	if !found || len(rest) < len("_ttl") || !strings.ContainsAny(rest[:1], "-_.") {
 		return false
 	}
 	return strings.Trim(rest[1:len("_ttl")], "abcdefghijklmnopqrstuvwxyz") == ""

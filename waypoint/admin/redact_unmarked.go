@@ -166,7 +166,8 @@ func (r *unmarkedRedactor) hidePluginSettings(m *wasmv3.PluginConfig) {
 	vm := m.GetVmConfig()
 	shown := redactedText
 	var settings wrapperspb.StringValue
-	if name, _ := wasm.ExtensionName(m); name == callerlimit.Name && m.GetConfiguration().UnmarshalTo(&settings) == nil {
+	name, _ := wasm.ExtensionName(m)
+	if name == callerlimit.Name && m.GetConfiguration().UnmarshalTo(&settings) == nil {
 		shown = callerlimit.RedactConfig(settings.GetValue())
 	}
 	r.replaceSettings(m.GetConfiguration(), shown)

@@ -64,7 +64,8 @@ func TestMatrixPassesOnOlderReleases(t *testing.T) {
 		{"1.31.6", "1.31.6", verdictPassed},
 		{"1.24", "1.31.6", verdictPartial},
 	} {
-		installed, running := testutil.Must(istio.ParseVersion(c.installed)), testutil.Must(istio.ParseVersion(c.running))
+		installed := testutil.Must(istio.ParseVersion(c.installed))
+		running := testutil.Must(istio.ParseVersion(c.running))
 		options := Options{ProbeServices: []string{"Service/shop/conformance-*"}, Version: running}
 		_, plan := planFor(t, installedMatrix(installed), options)
 		var results []Result

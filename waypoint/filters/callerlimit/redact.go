@@ -31,7 +31,8 @@ func RedactConfig(config string) string {
 
 // configFields returns the JSON names of the fields of a [Config] and of its parts.
 func configFields() (names []string) {
-	for _, t := range []reflect.Type{reflect.TypeFor[Config](), reflect.TypeFor[Limit](), reflect.TypeFor[WhenCondition]()} {
+	types := []reflect.Type{reflect.TypeFor[Config](), reflect.TypeFor[Limit](), reflect.TypeFor[WhenCondition]()}
+	for _, t := range types {
 		for _, field := range reflect.VisibleFields(t) {
 			if name := field.Tag.Get("json"); name != "" {
 				names = append(names, name)
