@@ -127,9 +127,10 @@ func checkEachTab(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	for _, tab := range []string{"overview", "requests", "policies", "configuration"} {
 		openTab(ctx, t, tab)
-		if tab == "policies" {
+		switch tab {
+		case "policies":
 			waitForScript(ctx, t, `document.querySelector("#policies tr")`)
-		} else if tab == "requests" {
+		case "requests":
 			waitForText(ctx, t, "#tap", "listed")
 		}
 		checkPageLayouts(ctx, t, name+"-"+tab)

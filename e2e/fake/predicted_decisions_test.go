@@ -79,7 +79,8 @@ type predictionTest struct {
 // that they cannot decide.
 func TestCommandsPredictProxy(t *testing.T) {
 	t.Parallel()
-	p := &predictionTest{T: t, binary: testutil.Must(proxyproc.WaypointBinary(t.Context(), t.TempDir())), dir: t.TempDir()}
+	binary := testutil.Must(proxyproc.WaypointBinary(t.Context(), t.TempDir()))
+	p := &predictionTest{T: t, binary: binary, dir: t.TempDir()}
 	base := readCorrectMeshes(t)["jwt"].parent
 	repository := append(base.manifests("manifests"), predictedManifests(base.value("jwks")))
 	p.cluster = deploy(t, slices.Concat(repository, base.manifests("generated"))...)
@@ -173,7 +174,8 @@ func (p *predictionTest) sendRequests(m *Mesh, token string) {
 		for _, entry := range entries {
 			p.logLines[fmt.Sprint(entry["request_id"])] = testutil.Must(json.Marshal(entry))
 		}
-		if i := slices.IndexFunc(p.requests, func(r *predictedRequest) bool { return p.logLines[r.id] == nil }); i >= 0 {
+		isUnlogged := func(r *predictedRequest) bool { return p.logLines[r.id] == nil }
+		if i := slices.IndexFunc(p.requests, isUnlogged); i >= 0 {
 			return fmt.Errorf("it lacks %s: %w", p.requests[i], err)
 		}
 		return nil
@@ -326,7 +328,8 @@ func (p *predictionTest) middleware(file string) map[*predictedRequest]bool {
 		if handlers[current.service] == nil {
 			chain, err := policyfile.Options{For: "Service/default/" + current.service, Log: options.Log}.Load(filepath.Join(p.dir, file))
 			testutil.NoError(p, err)
-			handlers[current.service] = options.Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), chain)
+			application := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+			handlers[current.service] = options.Middleware(application, chain)
 		}
 		r := httptest.NewRequestWithContext(p.Context(), http.MethodGet, current.path, http.NoBody)
 		r.Host = current.host

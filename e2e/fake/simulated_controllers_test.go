@@ -110,7 +110,12 @@ func (c *simulatedCluster) runWorkload(o *unstructured.Unstructured) {
 	pod.Name = o.GetName()
 	pod.Namespace = o.GetNamespace()
 	pod.Spec.NodeName = "node"
-	owner := metav1.OwnerReference{APIVersion: o.GetAPIVersion(), Kind: o.GetKind(), Name: o.GetName(), Controller: new(true)}
+	owner := metav1.OwnerReference{
+		APIVersion: o.GetAPIVersion(),
+		Kind:       o.GetKind(),
+		Name:       o.GetName(),
+		Controller: new(true),
+	}
 	if o.GetKind() == "Deployment" {
 		const hash = "5d9f7c"
 		owner.Kind = "ReplicaSet"

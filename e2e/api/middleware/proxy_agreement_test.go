@@ -224,13 +224,15 @@ func TestMiddlewareAllowsNothingThatProxyDenies(t *testing.T) {
 			statuses[want.status]++
 			for _, prefix := range strippedPrefixes {
 				// The proxy does not look at the token of a preflight request.
-				isOrdinary := slices.Contains(plainPaths, c.path) && strings.HasPrefix(c.path, prefix) && c.method == http.MethodGet
+				isPlainGet := slices.Contains(plainPaths, c.path) && c.method == http.MethodGet
+				isOrdinary := isPlainGet && strings.HasPrefix(c.path, prefix)
 				got := c.inServer(complete, chain, service, prefix)
 				if got != want && (got.status == http.StatusOK || isOrdinary) {
 					t.Errorf("%s, %+v behind StripPrefix(%q): got %+v, but the proxy gives %+v",
 						service, c, prefix, got, want)
 				}
-				if got := c.inServer(httpauthz.Options{}, chain, service, prefix); got != want && got.status == http.StatusOK {
+				got = c.inServer(httpauthz.Options{}, chain, service, prefix)
+				if got != want && got.status == http.StatusOK {
 					t.Errorf("%s without options, %+v behind StripPrefix(%q): got %+v, but the proxy gives %+v",
 						service, c, prefix, got, want)
 				}

@@ -26,8 +26,8 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 const spellings = `/admin/users //admin/users /admin//users /%2fadmin/users /admin%2Fusers /;/admin/users /admin;x/users
 	/admin/users;x /admin/users/ /ADMIN/users /admin%5cusers /%61dmin/users /admin/users%20 /admin/users.
 	/admin/users%3fx /public/page /public/a%2Fb /public/a//b /public/Page/ /public/cart;jsessionid=1
-	/public/..%2fpublic/page
-	/public/..%2fadmin/users /public/%2e%2e;/admin/users /public/..;/admin/users /public//../admin/users /PUBLIC/page /other
+	/public/..%2fpublic/page /public/..%2fadmin/users
+	/public/%2e%2e;/admin/users /public/..;/admin/users /public//../admin/users /PUBLIC/page /other
 	/a.css /admin/users;.css /theme;v=2/a.css /users/7 /users/7;v=1 /users/7%2Ftokens /users/;v=1`
 
 // TestProxiesDifferOnlyInReadings expects Envoy to make the evaluator's plain decision, and
