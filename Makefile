@@ -183,9 +183,14 @@ mutants: ## Inject bugs and list those that no test catches; options: SEED, ARGS
 	@# An injected bug can make a test allocate without bound. The limit is in KiB.
 	cd e2e/mutants && ulimit -v 12000000 && CGO_ENABLED=0 go run . -seed $(SEED) $(ARGS)
 
-lab: ## Test with a real API server and istiod on this machine (requires root and pip)
+# The groups of TestWaypoint to run, such as 'moves|commands'. If this is empty, all
+# of the lab's tests run.
+LAB_GROUPS ?=
+
+lab: ## Test with a real API server and istiod on this machine (requires root and pip); option: LAB_GROUPS=proxy
 	e2e/lab/build.sh
-	cd e2e && go test -tags $(TAG),lab -count=1 -v -timeout 90m ./lab/...
+	cd e2e && go test -tags $(TAG),lab -count=1 -v -timeout 2h \
+		$(if $(LAB_GROUPS),-run '^TestWaypoint$$/^(setup|$(LAB_GROUPS))$$' ./lab,./lab/...)
 
 multicluster: ## Test two clusters with Envoy and gowaypoint as the east-west gateway (requires root and pip)
 	e2e/lab/build.sh

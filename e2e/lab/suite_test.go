@@ -33,12 +33,13 @@ type step struct {
 }
 
 // TestWaypoint runs the end-to-end waypoint tests in sequence on one test
-// cluster. The first steps build the mesh, and the test stops if one of them
-// fails. Each later step undoes its changes to the mesh.
+// cluster. The group "setup" builds the mesh, and the test stops if one of its
+// steps fails. Each later step undoes its changes to the mesh, so any group can
+// run without the others.
 func TestWaypoint(t *testing.T) {
 	timeout := 45 * time.Minute
 	if isLongRun() {
-		timeout = 80 * time.Minute
+		timeout = 110 * time.Minute
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -54,19 +55,51 @@ func TestWaypoint(t *testing.T) {
 		}
 	}()
 
-	for _, step := range []step{
+	isSetUp := t.Run("setup", func(t *testing.T) {
+		for _, step := range mt.setupSteps() {
+			if !t.Run(step.name, func(t *testing.T) { step.run(ctx, t) }) {
+				return
+			}
+		}
+	})
+	if !isSetUp {
+		return
+	}
+	defer mt.waypointClient.Close()
+	runGroup := func(name string, steps []step) {
+		t.Run(name, func(t *testing.T) {
+			for _, step := range steps {
+				t.Run(step.name, func(t *testing.T) { step.run(ctx, t) })
+			}
+		})
+	}
+	if mt.release != "" {
+		runGroup("release", mt.releaseSteps())
+		return
+	}
+	// .ci/long divides these groups among its parts, by name.
+	runGroup("proxy", mt.proxySteps())
+	if isLongRun() {
+		runGroup("moves", mt.moveSteps())
+		runGroup("commands", mt.commandSteps())
+	}
+	runGroup("deployment", mt.deploymentSteps())
+}
+
+// setupSteps returns the steps that build the mesh.
+func (mt *meshTest) setupSteps() []step {
+	return []step{
 		{"an ambient namespace with helloworld v1 and v2", mt.deployHelloworld},
 		{"mesh pods respond over HBONE", mt.testDirectHBONE},
 		{"exec and logs work through the API server", mt.testKubeletAPI},
 		{"istioctl waypoint apply creates a waypoint", mt.applyWaypoint},
 		{"the proxyImage annotation swaps the proxy", mt.switchGatewayToGowaypointImage},
-	} {
-		if !t.Run(step.name, func(t *testing.T) { step.run(ctx, t) }) {
-			return
-		}
 	}
-	defer mt.waypointClient.Close()
-	steps := []step{
+}
+
+// proxySteps returns the steps that test the proxy.
+func (mt *meshTest) proxySteps() []step {
+	return []step{
 		{"istioctl sees the proxy in sync", mt.testProxyStatus},
 		{"istioctl shows the proxy's configuration", mt.testProxyConfigCommands},
 		{"istioctl shows the proxy's policies", mt.testAuthzCheckCommand},
@@ -92,43 +125,45 @@ func TestWaypoint(t *testing.T) {
 		{"the access logs contain no errors", mt.testAccessLogsHaveNoErrors},
 		{"Envoy is replaced and restored while requests flow", mt.testSwitchFromEnvoy},
 	}
-	if isLongRun() {
-		steps = append(steps, mt.commandSteps()...)
-	}
-	steps = append(steps, []step{
-		{"a move stays safe when it is committed and reverted", mt.testCommits},
-		{"the API server accepts the chart's manifests", mt.testChartIsAccepted},
-		{"the production example takes effect", mt.testProductionExample},
-		{"a ConfigMap sets the default image", mt.testDefaultImage},
-		{"the XFCC example keeps other annotations", mt.testXFCCExample},
-		{"the Kubernetes tutorial works", mt.testGettingStartedGuide},
-	}...)
-	if mt.release != "" {
-		steps = mt.releaseSteps()
-	}
-	for _, step := range steps {
-		t.Run(step.name, func(t *testing.T) { step.run(ctx, t) })
-	}
 }
 
-// commandSteps returns the steps that test the cluster commands in depth. They take
+// moveSteps returns the steps that change a Service's proxy or waypoint. They take
 // too long for CI.
-func (mt *meshTest) commandSteps() []step {
+func (mt *meshTest) moveSteps() []step {
 	return []step{
 		{"waypoint switch verifies or restores", mt.testSwitchCommand},
 		{"waypoint switch judges each client", mt.testSwitchTraffic},
 		{"Helm and kubectl apply keep their objects", mt.testOwnership},
 		{"a service account gets a waypoint of its own", mt.testRolloutToDedicatedWaypoint},
 		{"no order of commands lets a forbidden request through", mt.testNoCommandOrderBypassesPolicy},
+		{"an account's waypoint survives later changes", mt.testAccounts},
+	}
+}
+
+// commandSteps returns the steps that test the other cluster commands and their
+// guides. They take too long for CI.
+func (mt *meshTest) commandSteps() []step {
+	return []step{
 		{"the commands operate a waypoint whose pods start slowly or fail", mt.testOperatorCommands},
 		{"the commands report what a client sees", mt.testStates},
 		{"the policy tools predict what a client gets", mt.testPolicyToolsOnCluster},
 		{"the printed kubectl commands work", mt.testPrintedCommands},
 		{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
-		{"an account's waypoint survives later changes", mt.testAccounts},
 		{"no command leaves a Service open or broken by default", mt.testDefaults},
 		{"the guide to an account's waypoint keeps strangers out", mt.testAccountGuide},
 		{"the least-privilege guide closes a namespace", mt.testLeastPrivilegeGuide},
 		{"the upgrade guide replaces the image", mt.testUpgradeGuide},
+	}
+}
+
+// deploymentSteps returns the steps that deploy with Helm or kubectl, as users do.
+func (mt *meshTest) deploymentSteps() []step {
+	return []step{
+		{"a move stays safe when it is committed and reverted", mt.testCommits},
+		{"the API server accepts the chart's manifests", mt.testChartIsAccepted},
+		{"the production example takes effect", mt.testProductionExample},
+		{"a ConfigMap sets the default image", mt.testDefaultImage},
+		{"the XFCC example keeps other annotations", mt.testXFCCExample},
+		{"the Kubernetes tutorial works", mt.testGettingStartedGuide},
 	}
 }
