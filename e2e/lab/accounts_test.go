@@ -27,7 +27,7 @@ app() {
 }
 expose() { object v1 Service $1 "selector: {app: $1}, ports: [{name: http, port: 80, targetPort: 5000}]$2"; }
 gateway() {
-	LABELS=", istio.io/waypoint-for: ${2:-service}" ANNOTATIONS="sidecar.istio.io/proxyImage: '$IMAGE'" \
+	LABELS=", istio.io/waypoint-for: ${2:-service}" ANNOTATIONS="${ANNOTATIONS-sidecar.istio.io/proxyImage: '$IMAGE'}" \
 		object gateway.networking.k8s.io/v1 Gateway $1 \
 		"gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]"
 	k wait --for=create deployment/$1; k rollout status deployment/$1
@@ -424,8 +424,13 @@ func (a *accountTest) defaultImage() {
 	a.run("w switch --image $NEXT --dry-run; w status --wait 30s", 0, "running image: "+WaypointImage)
 
 	a.run(fmt.Sprintf(older, "delete")+"; k wait deployment/waypoint --for=jsonpath={.spec.template.spec.containers[0].image}=$NEXT", 0)
-	a.run("w status --wait 2m", 0, "ConfigMap istio-system/gowaypoint overrides")
-	a.run("repair", 0, "annotated")
+	const overridden = "ConfigMap istio-system/gowaypoint overrides"
+	// The Gateway is deployed with kubectl apply, so the hint is an edit of its manifest.
+	const hint = `merge {"metadata":{"annotations":{"sidecar.istio.io/proxyImage":null}}} into the manifest of Gateway waypoint`
+	a.run("w status --wait 2m", 0, overridden, hint)
+	if out := a.run("ANNOTATIONS= gateway waypoint; w status --wait 2m", 0); strings.Contains(out, overridden) {
+		a.t.Error("status still warns after the edit that it suggested")
+	}
 	a.run("own cart", 2, "would have no effect")
 	if out := a.run("w apply --service-account cart --verify 0 --yes", 0); strings.Contains(out, "runs Envoy") {
 		a.t.Error("apply takes the default image for Envoy")
