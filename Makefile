@@ -219,12 +219,12 @@ gateway-api: ## Run the official Gateway API suite and update its page (requires
 	cd e2e/gatewayapi && go test ./...
 	rm -f $(REPORTS)/gowaypoint*.yaml
 	$(SUITE) gowaypoint
-	cd e2e/gatewayapi && go run ./summary -out reports/gateway-api.md reports
+	cd e2e/gatewayapi && go run ./summary -commit "$$(../../.ci/long --commit)" -out reports/gateway-api.md reports
 
 istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 	rm -f $(REPORTS)/istio-gowaypoint.yaml
 	$(ISTIO) gowaypoint -reports $(REPORTS)
-	cd e2e/gatewayapi && go run ./integration/table -page reports/istio.md reports
+	cd e2e/gatewayapi && go run ./integration/table -commit "$$(../../.ci/long --commit)" -page reports/istio.md reports
 
 istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run OnReleases ./fake

@@ -2,8 +2,11 @@ package bench
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -54,6 +57,16 @@ func DescribeCurrentMachine() Machine {
 	}
 	m.LoadAverage, _, _ = strings.Cut(read("/proc/loadavg"), " ")
 	return m
+}
+
+// DescribeCommit returns the commit that is checked out in root, followed by "-dirty" if
+// the code has changed. It returns "" for a copy of the source without a repository.
+func DescribeCommit(ctx context.Context, root string) string {
+	out, err := exec.CommandContext(ctx, filepath.Join(root, ".ci", "long"), "--commit").Output()
+	if err != nil {
+		return ""
+	}
+	return strings.TrimSpace(string(out))
 }
 
 // describeMachineLoad returns two sentences on how busy the machine was. The

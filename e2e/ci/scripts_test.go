@@ -182,6 +182,21 @@ func TestLongChecksContinueAfterAFix(t *testing.T) {
 	}
 }
 
+func TestReportsNameTheMeasuredCommit(t *testing.T) {
+	r := newRepository(t)
+	r.commit("BENCHMARKS.md")
+	head := strings.TrimSpace(r.mustRun("git rev-parse --short=9 HEAD"))
+	for _, c := range []struct{ edited, want string }{
+		{"BENCHMARKS.md", head}, // An earlier part has written its report.
+		{"waypoint/server.go", head + "-dirty"},
+	} {
+		got := strings.TrimSpace(r.mustRun("echo edit >>" + c.edited + " && .ci/long --commit"))
+		if got != c.want {
+			t.Errorf("after an edit of %s, the commit is %q, want %q", c.edited, got, c.want)
+		}
+	}
+}
+
 func TestLongChecksDoNotSkipTests(t *testing.T) {
 	r := newRepository(t)
 	if got := r.mustRun(".ci/long soak >/dev/null && cat ~/ci"); got != "true\n" {

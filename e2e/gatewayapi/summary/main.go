@@ -2,7 +2,7 @@
 // reports that the official conformance suite wrote for gowaypoint and for
 // Envoy.
 //
-//	go run ./summary -out reports/gateway-api.md reports
+//	go run ./summary -commit COMMIT -out reports/gateway-api.md reports
 package main
 
 import (
@@ -27,8 +27,9 @@ var pageTemplate string
 
 func main() {
 	out := flag.String("out", "", "output file")
+	commit := flag.String("commit", "", "commit of gowaypoint that was tested")
 	flag.Parse()
-	if err := writeSummaryPage(*out, flag.Arg(0)); err != nil {
+	if err := writeSummaryPage(*out, flag.Arg(0), *commit); err != nil {
 		fmt.Fprintln(os.Stderr, "summary:", err)
 		os.Exit(1)
 	}
@@ -41,9 +42,9 @@ type proxyResults struct {
 	outcomeByTest map[string]string
 }
 
-func writeSummaryPage(out, dir string) error {
-	if out == "" || dir == "" {
-		return errors.New("usage: summary -out PAGE FOLDER")
+func writeSummaryPage(out, dir, commit string) error {
+	if out == "" || dir == "" || commit == "" {
+		return errors.New("usage: summary -commit COMMIT -out PAGE FOLDER")
 	}
 	var ours, envoy proxyResults
 	for name, into := range map[string]any{
@@ -60,7 +61,7 @@ func writeSummaryPage(out, dir string) error {
 			return fmt.Errorf("%s: %w", file, err)
 		}
 	}
-	text, err := renderPage(&ours, &envoy)
+	text, err := renderPage(&ours, &envoy, commit)
 	if err != nil {
 		return err
 	}
@@ -68,14 +69,14 @@ func writeSummaryPage(out, dir string) error {
 }
 
 // renderPage executes the page template with the results of both proxies.
-func renderPage(ours, envoy *proxyResults) (string, error) {
+func renderPage(ours, envoy *proxyResults, commit string) (string, error) {
 	t, err := template.New("page").Parse(pageTemplate)
 	if err != nil {
 		return "", err
 	}
 	var b strings.Builder
 	err = t.Execute(&b, map[string]any{
-		"Version": ours.GatewayAPIVersion, "Channel": ours.GatewayAPIChannel,
+		"Version": ours.GatewayAPIVersion, "Channel": ours.GatewayAPIChannel, "Commit": commit,
 		"Profiles": conformanceProfileRows(ours, envoy), "Tests": testOutcomeRows(ours, envoy),
 		"Shared":      testsFailedByBothProxies(ours, envoy),
 		"Unsupported": unsupportedFeatures(ours),

@@ -22,11 +22,12 @@ func TestRenderPage(t *testing.T) {
 		report(1, 2), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails", "MeshFrontend": "fails"},
 	}
 	envoy := &proxyResults{report(2, 1), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails"}}
-	page, err := renderPage(ours, envoy)
+	page, err := renderPage(ours, envoy, "0123abcde")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
+		"results are from commit 0123abcde.\n",
 		"\n| MESH-HTTP | 1 of 3 | 0 of 0 | 2 of 3 | 0 of 0 |\n",
 		"all except MeshConsumerRoute. These tests fail with both proxies: MeshPorts.\n\n|",
 		"\n| MeshFrontend | Mesh rules should only apply to the associated frontend | fails | not run |\n",
@@ -35,7 +36,7 @@ func TestRenderPage(t *testing.T) {
 			t.Errorf("the page lacks %q:\n%s", want, page)
 		}
 	}
-	if err := writeSummaryPage("page.md", t.TempDir()); err == nil {
+	if err := writeSummaryPage("page.md", t.TempDir(), "0123abcde"); err == nil {
 		t.Error("writeSummaryPage() without reports succeeded, want an error")
 	}
 }

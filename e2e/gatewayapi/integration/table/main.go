@@ -2,7 +2,7 @@
 // Envoy to reports/istio.md. It fails if Envoy passes a test
 // that gowaypoint does not.
 //
-//	go run ./integration/table -page reports/istio.md reports
+//	go run ./integration/table -commit COMMIT -page reports/istio.md reports
 package main
 
 import (
@@ -22,16 +22,17 @@ import (
 
 func main() {
 	page := flag.String("page", "", "Markdown file whose table to replace")
+	commit := flag.String("commit", "", "commit of gowaypoint that was tested")
 	flag.Parse()
-	if err := updateResultsTable(*page, flag.Arg(0)); err != nil {
+	if err := updateResultsTable(*page, flag.Arg(0), *commit); err != nil {
 		fmt.Fprintln(os.Stderr, "table:", err)
 		os.Exit(1)
 	}
 }
 
-func updateResultsTable(page, dir string) error {
-	if page == "" || dir == "" {
-		return errors.New("usage: table -page PAGE FOLDER")
+func updateResultsTable(page, dir, commit string) error {
+	if page == "" || dir == "" || commit == "" {
+		return errors.New("usage: table -commit COMMIT -page PAGE FOLDER")
 	}
 	source, err := images.PathInIstioModule(context.Background(), integration.IstioTestPackagePath)
 	if err != nil {
@@ -53,7 +54,7 @@ func updateResultsTable(page, dir string) error {
 	if err != nil {
 		return err
 	}
-	updated, err := replaceTable(string(text), renderTable(tests, ours, envoy))
+	updated, err := replaceTable(string(text), renderTable(tests, ours, envoy, commit))
 	if err != nil {
 		return fmt.Errorf("%s: %w", page, err)
 	}
@@ -87,7 +88,7 @@ const outcomeNotRun = "not run" // a new test, or an interrupted run
 // renderTable returns Markdown tables with one row for each test that was run,
 // by whether a waypoint handles its traffic, and one row for each reason why
 // other tests were not run.
-func renderTable(tests []string, ours, envoy map[string]string) string {
+func renderTable(tests []string, ours, envoy map[string]string, commit string) string {
 	var rows, unrelated strings.Builder
 	passed := 0
 	reasons := map[string][]string{}
@@ -109,7 +110,7 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 		}
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "\ngowaypoint passes %d tests that send traffic through a waypoint.\n", passed)
+	fmt.Fprintf(&b, "\nAt commit %s, gowaypoint passes %d tests that send traffic through a waypoint.\n", commit, passed)
 	b.WriteString("\n| Test with traffic through a waypoint | gowaypoint | Envoy |\n|---|---|---|\n" + rows.String())
 	b.WriteString(renderTrafficCases(ours, envoy))
 	b.WriteString("\n| Test without such traffic | With gowaypoint | With Envoy |\n|---|---|---|\n" + unrelated.String())

@@ -11,7 +11,7 @@ func TestTrafficCasesAreCompared(t *testing.T) {
 	const first, second = "TestTraffic/services/a", "TestTraffic/services/b"
 	ours := map[string]string{first: integration.OutcomePass, second: integration.OutcomeFail}
 	envoy := map[string]string{first: integration.OutcomePass, second: integration.OutcomePass}
-	if got, want := renderTable(nil, ours, envoy), "| services | 1 of 2 | 2 of 2 |\n"; !strings.Contains(got, want) {
+	if got, want := renderTable(nil, ours, envoy, "0123abcde"), "| services | 1 of 2 | 2 of 2 |\n"; !strings.Contains(got, want) {
 		t.Errorf("the tables lack %q:\n%s", want, got)
 	}
 	if err := checkParity(nil, ours, envoy); err == nil || !strings.HasSuffix(err.Error(), ": "+second) {
@@ -31,12 +31,13 @@ func TestRenderTable(t *testing.T) {
 		"TestTCPRoute": integration.OutcomeFail,
 	}
 	page, err := replaceTable("before\n"+tableBeginMarker+"old\n"+tableEndMarker+"after\n",
-		renderTable(tests, ours, envoy))
+		renderTable(tests, ours, envoy, "0123abcde"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"before\n", "\nafter\n", "gowaypoint passes 1 tests", "With Envoy |\n|---|---|---|\n| TestAPIServer | passes |",
+		"before\n", "\nafter\n", "At commit 0123abcde, gowaypoint passes 1 tests",
+		"With Envoy |\n|---|---|---|\n| TestAPIServer | passes |",
 		"\n| TestL7JWT | passes | passes |\n| TestNew | not run | not run |\n| TestTCPRoute | fails | fails |\n",
 		" | TestGatewayConformance |\n", " | TestK8sNetPol |\n",
 	} {

@@ -80,6 +80,7 @@ func run(ctx context.Context, o *commandFlags) error {
 	if err != nil {
 		return err
 	}
+	r.Machine.Commit = bench.DescribeCommit(ctx, library)
 	if err := measureSubcommands(ctx, o, r, library); err != nil {
 		return err
 	}
