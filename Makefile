@@ -45,7 +45,7 @@ export GOFLAGS := $(strip $(shell go env GOFLAGS) -tags=$(TAG) -trimpath -vet=of
 SHELL := /bin/bash
 BIN := bin
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/gowaypoint
-GOLANGCI_VERSION := v2.15.0
+GOLANGCI_VERSION := v2.16.0
 ACTIONLINT_VERSION := v1.7.12
 GOVULNCHECK_VERSION := v1.11.0
 VERSION ?= 0.1.0

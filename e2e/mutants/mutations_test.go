@@ -26,7 +26,7 @@ func loadSingleFilePackage(t *testing.T, text string) *sourcePackage {
 
 func writeModule(t *testing.T, dir string, files map[string][]byte) {
 	t.Helper()
-	files["go.mod"] = []byte("module p\n\ngo 1.26\n")
+	files["go.mod"] = []byte("module p\n\ngo 1.27\n")
 	for name, text := range files {
 		testutil.NoError(t, os.WriteFile(filepath.Join(dir, filepath.Base(name)), text, 0o600))
 	}

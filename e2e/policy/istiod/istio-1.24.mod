@@ -3,7 +3,7 @@
 // available.
 module github.com/gowaypoint/gowaypoint/e2e
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/imdario/mergo => github.com/imdario/mergo v0.3.5
 

@@ -2,7 +2,7 @@
 // This file replaces e2e/go.mod; see doc.go.
 module github.com/gowaypoint/gowaypoint/e2e
 
-go 1.26.0
+go 1.27.0
 
 require (
 	google.golang.org/grpc v1.73.0
