@@ -482,8 +482,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	}()
 	select {
 	case err := <-ended:
-		var reset *hbonepeer.ResetError
-		if !errors.As(err, &reset) {
+		if _, ok := errors.AsType[*hbonepeer.ResetError](err); !ok {
 			t.Errorf("the session ended with %v, want a reset", err)
 		}
 	case <-time.After(testutil.WaitLimit):

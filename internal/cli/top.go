@@ -154,8 +154,7 @@ func asTerminal(w io.Writer) (terminal *os.File, columns int) {
 func adminSampler(base string) trafficSampler {
 	return func(ctx context.Context) (*admin.TopResponse, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")
-		var status *replicas.StatusError
-		if errors.As(err, &status) {
+		if status, ok := errors.AsType[*replicas.StatusError](err); ok {
 			return nil, fmt.Errorf("%s/top returned status %d; check that --admin points to a gowaypoint admin port",
 				base, status.Code)
 		} else if err != nil {

@@ -229,10 +229,9 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 
 		err := q.sender.Send(ctx, newest, func(ctx context.Context) error { return q.opts.Send(ctx, batch) })
 		lost := uint64(len(batch))
-		var rejected *Rejected
 		if err == nil {
 			lost = 0
-		} else if errors.As(err, &rejected) {
+		} else if rejected, ok := errors.AsType[*Rejected](err); ok {
 			lost = min(lost, uint64(rejected.Items))
 			q.opts.Counts.Rejected.Add(lost)
 		}

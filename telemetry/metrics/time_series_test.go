@@ -53,8 +53,8 @@ func TestCountersNeverDecrease(t *testing.T) {
 			fmt.Sprintf(`grpc_response_status="",response_flags="-",connection_security_policy="mutual_tls"} %d`+"\n",
 				201+i),
 			fmt.Sprintf(`istio_request_duration_milliseconds_count{%s} %d`+"\n",
-				renderLabels(append(peerLabels(ptr(sampleHTTPTelemetryRecord()), false),
-					httpLabels(ptr(sampleHTTPTelemetryRecord()))...)), 101+i),
+				renderLabels(append(peerLabels(new(sampleHTTPTelemetryRecord()), false),
+					httpLabels(new(sampleHTTPTelemetryRecord()))...)), 101+i),
 		} {
 			if !strings.Contains(got, want) {
 				t.Fatalf("after %d minutes, metrics do not contain %s", i+1, want)
@@ -214,5 +214,3 @@ func TestAddedLabelsAreSorted(t *testing.T) {
 		t.Errorf("metrics:\n%s\nwant one series with a count of 2", got)
 	}
 }
-
-func ptr[T any](v T) *T { return &v }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -55,11 +54,11 @@ func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.Message
 // because most proxies never need it.
 var unknownType = sync.OnceValue(func() protoreflect.MessageType {
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name:    proto.String("undecoded.proto"),
-		Package: proto.String("waypoint.admin"),
-		Syntax:  proto.String("proto3"),
+		Name:    new("undecoded.proto"),
+		Package: new("waypoint.admin"),
+		Syntax:  new("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{{
-			Name: proto.String("Undecoded"),
+			Name: new("Undecoded"),
 			Field: []*descriptorpb.FieldDescriptorProto{
 				optionalField("undecoded_bytes", 1, descriptorpb.FieldDescriptorProto_TYPE_UINT32),
 				optionalField("undecoded_sha256", 2, descriptorpb.FieldDescriptorProto_TYPE_STRING),
@@ -76,8 +75,8 @@ func optionalField(
 	name string, number int32, kind descriptorpb.FieldDescriptorProto_Type,
 ) *descriptorpb.FieldDescriptorProto {
 	return &descriptorpb.FieldDescriptorProto{
-		Name:   proto.String(name),
-		Number: proto.Int32(number),
+		Name:   new(name),
+		Number: new(number),
 		Type:   kind.Enum(),
 		Label:  descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
 	}

@@ -21,16 +21,16 @@ import (
 func TestTypedStructStaysStructEvenIfProtoTypeIsRegistered(t *testing.T) {
 	const name = "envoy.tcp.metadataexchange.config.MetadataExchange"
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name:    proto.String("metadata_exchange.proto"),
-		Package: proto.String("envoy.tcp.metadataexchange.config"),
-		Syntax:  proto.String("proto3"),
+		Name:    new("metadata_exchange.proto"),
+		Package: new("envoy.tcp.metadataexchange.config"),
+		Syntax:  new("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{
 			{
-				Name: proto.String("MetadataExchange"),
+				Name: new("MetadataExchange"),
 				Field: []*descriptorpb.FieldDescriptorProto{{
-					Name:     proto.String("protocol"),
-					Number:   proto.Int32(1),
-					JsonName: proto.String("protocol"),
+					Name:     new("protocol"),
+					Number:   new(int32(1)),
+					JsonName: new("protocol"),
 					Type:     descriptorpb.FieldDescriptorProto_TYPE_STRING.Enum(),
 					Label:    descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
 				}},

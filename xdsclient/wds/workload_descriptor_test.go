@@ -22,8 +22,8 @@ func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 		name string, num int32, typ descriptorpb.FieldDescriptorProto_Type,
 	) *descriptorpb.FieldDescriptorProto {
 		return &descriptorpb.FieldDescriptorProto{
-			Name:   proto.String(name),
-			Number: proto.Int32(num),
+			Name:   new(name),
+			Number: new(num),
 			Type:   typ.Enum(),
 			Label:  descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
 		}
@@ -42,14 +42,14 @@ func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 	policies := field("authorization_policies", 16, bin)
 	policies.Label = descriptorpb.FieldDescriptorProto_LABEL_REPEATED.Enum()
 	locality := field("locality", 24, embed)
-	locality.TypeName = proto.String(".istio.workload.Locality")
+	locality.TypeName = new(".istio.workload.Locality")
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name:    proto.String("workload.proto"),
-		Package: proto.String("istio.workload"),
-		Syntax:  proto.String("proto3"),
+		Name:    new("workload.proto"),
+		Package: new("istio.workload"),
+		Syntax:  new("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{
 			{
-				Name: proto.String("Workload"),
+				Name: new("Workload"),
 				Field: []*descriptorpb.FieldDescriptorProto{
 					field("name", 1, str), field("namespace", 2, str), addresses, field("network", 4, str),
 					field("tunnel_protocol", 5, i32), field("trust_domain", 6, str), field("service_account", 7, str),
@@ -62,7 +62,7 @@ func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 				},
 			},
 			{
-				Name: proto.String("Locality"),
+				Name: new("Locality"),
 				Field: []*descriptorpb.FieldDescriptorProto{
 					field("region", 1, str), field("zone", 2, str), field("subzone", 3, str),
 				},

@@ -232,10 +232,9 @@ func describeMessage(out *strings.Builder, s message.Stream, h *message.Head, en
 }
 
 func describeError(out *strings.Builder, err error) {
-	var r *message.ResetError
 	if m := message.AsMalformed(err); m != nil {
 		fmt.Fprintf(out, "refused %d %s: %s\n", m.Status, m.Details, m.Reason)
-	} else if errors.As(err, &r) {
+	} else if r, ok := errors.AsType[*message.ResetError](err); ok {
 		fmt.Fprintf(out, "lost: %v\n", r.Cause)
 	} else {
 		fmt.Fprintf(out, "%v\n", err)
