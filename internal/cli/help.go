@@ -68,20 +68,39 @@ func helpText(c *cobra.Command, width int) string {
 // flagNamePattern matches the part of a flag's line before its description.
 var flagNamePattern = lazyregexp.New(`^ +-.*?   +`)
 
+// splitFlags returns the name and the description of each flag in pflag's list.
+// It drops the suffix of Boolean flags, which would take 13 columns from every
+// description.
+func splitFlags(list string) (names, descriptions []string) {
+	for line := range strings.Lines(list) {
+		prefix := flagNamePattern().FindString(line)
+		name := strings.TrimRight(prefix, " ")
+		names = append(names, strings.TrimSuffix(name, "[=true|false]"))
+		descriptions = append(descriptions, line[len(prefix):])
+	}
+	return names, descriptions
+}
+
 // wrapFlags wraps the descriptions in a list of flags to width columns. The
-// wrapping of pflag gives up at the first word that is too long for its column.
+// wrapping of pflag would count the suffix that splitFlags drops.
 func wrapFlags(list string, width int) string {
 	const (
 		minDescriptionWidth = 40
 		narrowIndent        = 10
+		columnGap           = 3
 	)
+	names, descriptions := splitFlags(list)
+	column := 0
+	for _, name := range names {
+		column = max(column, len(name)+columnGap)
+	}
 	var lines []string
-	for flag := range strings.Lines(list) {
-		line := flagNamePattern().FindString(flag)
-		words := strings.Fields(flag[len(line):])
-		indent := len(line)
+	for n, name := range names {
+		line := fmt.Sprintf("%-*s", column, name)
+		words := strings.Fields(descriptions[n])
+		indent := column
 		if width-indent < minDescriptionWidth { // start the description on its own line
-			lines = append(lines, strings.TrimRight(line, " "))
+			lines = append(lines, name)
 			indent = narrowIndent
 			line = strings.Repeat(" ", indent)
 		}
