@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"go/importer"
 	"go/token"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,9 +20,19 @@ func loadSingleFilePackage(t *testing.T, text string) *sourcePackage {
 	dir, fileSet := t.TempDir(), token.NewFileSet()
 	writeModule(t, dir, map[string][]byte{"p.go": []byte(text)})
 	s, err := loadSourcePackage(&listedPackage{ImportPath: "p", Dir: dir, GoFiles: []string{"p.go"}}, "p", fileSet,
-		importer.ForCompiler(fileSet, "source", nil))
+		importer.ForCompiler(fileSet, "gc", openExportData))
 	testutil.NoError(t, err)
 	return s
+}
+
+// openExportData asks the go command for a package's types. The default lookup
+// needs GOROOT, which a test that is built with -trimpath does not know.
+func openExportData(path string) (io.ReadCloser, error) {
+	file, err := exec.Command("go", "list", "-export", "-f", "{{.Export}}", path).Output()
+	if err != nil {
+		return nil, err
+	}
+	return os.Open(strings.TrimSpace(string(file)))
 }
 
 func writeModule(t *testing.T, dir string, files map[string][]byte) {
