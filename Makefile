@@ -169,7 +169,10 @@ backends: ## Try other spellings of a denied path on nginx, Caddy and Tomcat (re
 	cd e2e && go test -tags $(TAG),backends -count=1 -v ./policy/backends -servers $(CACHE)/backends
 
 meshes: ## Compare the policy tools with istiod on generated meshes; options: SEED, MESHES
-	cd e2e && SEED=$(SEED) MESHES=$(or $(MESHES),1000) go test -tags $(TAG),envoy,prometheus -count=1 -v -timeout 4h ./policy/generated
+	go test -C e2e -tags $(TAG),envoy,prometheus -c -o $(CURDIR)/$(BIN)/meshes.test ./policy/generated
+	@# A stopped istiod is never freed, so each test gets a process of its own.
+	set -o pipefail; cd e2e/policy/generated && $(CURDIR)/$(BIN)/meshes.test -test.list ^Test | \
+		SEED=$(SEED) MESHES=$(or $(MESHES),1000) xargs -I NAME $(CURDIR)/$(BIN)/meshes.test -test.v -test.timeout 1h -test.run '^NAME$$'
 
 sweep: ## Compare unusual values of Istio's settings with Envoy; options: SWEEP='^zero', SHARDS
 	cd e2e && go test -tags $(TAG),envoy,sweep -count=1 -v -timeout 3h -run TestSweep ./fake -shards $(or $(SHARDS),4)
