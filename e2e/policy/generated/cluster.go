@@ -200,6 +200,8 @@ type flow struct {
 	identity  string
 	// routed is true if an Envoy sent the request with its HTTP filters.
 	routed bool
+	// forwarded is true if a waypoint sent the request.
+	forwarded bool
 }
 
 type transport int

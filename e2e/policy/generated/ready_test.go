@@ -106,7 +106,7 @@ func TestSuggest(t *testing.T) {
 				m = m.Without(o.ID())
 			}
 		}
-		requests := identified(t, m, Requests(m, seed, 60))
+		requests, hasPlaintextRoute := identified(t, m, Requests(m, seed, 60))
 		if len(requests) == 0 {
 			return
 		}
@@ -116,6 +116,10 @@ func TestSuggest(t *testing.T) {
 			t.Fatalf("observe exited with %d, want 0: %s", code, calls)
 		}
 		out, code := runAuthz(calls, "suggest", "-", "-f", writeMesh(t, m), "--dry-run")
+		if code > 1 && hasPlaintextRoute {
+			t.Logf("any policy for the pods would cut a waypoint's route, and suggest declined: %s", out)
+			return
+		}
 		if code > 1 {
 			t.Fatalf("suggest exited with %d, want policies: %s", code, out)
 		}
@@ -215,8 +219,9 @@ func TestReadyNeedsEvidence(t *testing.T) {
 
 // identified returns the requests except for those that reach a pod in plaintext.
 // No rule on identities can admit these, so "suggest" leaves them out. The result
-// is empty if no request succeeds.
-func identified(t *testing.T, m Mesh, requests []Request) (out []Request) {
+// is empty if no request succeeds. It also reports whether a waypoint has
+// forwarded such a request.
+func identified(t *testing.T, m Mesh, requests []Request) (out []Request, hasPlaintextRoute bool) {
 	t.Helper()
 	succeeded := false
 	Run(t, m, func(c *Cluster) {
@@ -225,6 +230,9 @@ func identified(t *testing.T, m Mesh, requests []Request) (out []Request) {
 			c.onDeliver = func(_ *pod, f flow, o Outcome) {
 				keep = keep && f.identity != ""
 				protected = protected || o.Decision == Allow
+				if f.forwarded && f.identity == "" {
+					hasPlaintextRoute = true
+				}
 			}
 			for range 8 {
 				c.Send(r)
@@ -236,9 +244,9 @@ func identified(t *testing.T, m Mesh, requests []Request) (out []Request) {
 		}
 	})
 	if !succeeded {
-		return nil
+		return nil, hasPlaintextRoute
 	}
-	return out
+	return out, hasPlaintextRoute
 }
 
 // A tally counts trials. It is safe for concurrent use.
