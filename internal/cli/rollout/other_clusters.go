@@ -137,8 +137,17 @@ func (sn *Snapshot) PlanForOtherClusters(waypoint string, steps []KubectlStep) (
 		own.Metadata.Name = waypoint
 		own.Metadata.Namespace = sn.namespaceName()
 	}
-	first := slices.IndexFunc(steps, func(s KubectlStep) bool { return s.patch != nil && s.patch.kind == "Service" })
-	return c, slices.Insert(slices.Clone(steps), max(first, 0), labelStep(own, inherited))
+	return c, slices.Insert(slices.Clone(steps), indexOfMove(steps, c.waypoint), labelStep(own, inherited))
+}
+
+// indexOfMove returns the index of the first step that edits a Service once the
+// waypoint w is programmed. Earlier edits only prepare the move, and the Service
+// of w may not exist until then.
+func indexOfMove(steps []KubectlStep, w waypointRef) int {
+	wait := waitProgrammedStep(w)
+	start := 1 + slices.IndexFunc(steps, func(s KubectlStep) bool { return slices.Equal(s.Args, wait.Args) })
+	editsService := func(s KubectlStep) bool { return s.patch != nil && s.patch.kind == "Service" }
+	return start + max(slices.IndexFunc(steps[start:], editsService), 0)
 }
 
 // AddTo adds to e what the change means for other clusters. Unless prepared is

@@ -97,3 +97,23 @@ func TestRollbackOfGlobalServiceIsNeverBlocked(t *testing.T) {
 		}
 	}
 }
+
+func TestGlobalLabelWaitsForTheWaypointsService(t *testing.T) {
+	sn := globalShop(t, `"istio.io/global":"true"`, `"istio.io/global":"true",`)
+	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
+	if err != nil {
+		t.Fatal(err)
+	}
+	// A plan can edit a Service before it creates the Gateway.
+	preparation := labelStep(&sn.Services[0], jsonObject{"prepared": "true"})
+	_, steps = sn.PlanForOtherClusters("cart-waypoint", append([]KubectlStep{preparation}, steps...))
+	var commands strings.Builder
+	for _, s := range steps {
+		commands.WriteString(strings.Join(s.Args, " ") + "\n")
+	}
+	_, programmed, _ := strings.Cut(commands.String(), "--for=condition=Programmed")
+	beforeMove, _, _ := strings.Cut(programmed, "label service cart ")
+	if !strings.Contains(beforeMove, "label service cart-waypoint ") {
+		t.Errorf("the waypoint's Service is not labeled between its creation and the move:\n%s", commands.String())
+	}
+}
