@@ -305,6 +305,11 @@ func TestErrorInGuardFailsRequest(t *testing.T) {
 		`Guard = {deny = ` + deny + `}` + check + `Guard.deny(h) end end`,
 		`local guard = setmetatable({}, {__index = {deny = ` + deny + `}})` + check + `guard.deny(h) end end`,
 		`package.preload.guard = function() return ` + deny + ` end` + check + `require("guard")(h) end end`,
+		`package.preload.guard = function() return ` + deny + ` end local name = "guard"` + check + `require(name)(h) end end`,
+		`local guards = {[` + deny + `] = true}` + check + `for guard in pairs(guards) do guard(h) end end end`,
+		`local method = "respond"` + check + `h[method](h, {[":status"] = "403"}, "no") end end`,
+		`Methods = {deny = "respond"}` + check + `h[Methods.deny](h, {[":status"] = "403"}, "no") end end`,
+		`local calls = {respond = {[":status"] = "403"}}` + check + `for name, a in pairs(calls) do h[name](h, a) end end end`,
 		`function envoy_on_request(h) h:respond({[":status"] = "100"}, "") end`,
 	} {
 		f, _ := buildFilter(t, scriptConfig(source))
@@ -312,6 +317,24 @@ func TestErrorInGuardFailsRequest(t *testing.T) {
 		action := f.Request(x)
 		if reply := x.TakeReply(); action != filter.Stop || reply.Status != 500 || f.errors.Value() != 1 {
 			t.Errorf("%s: Request() = %v with status %d and %d errors, want Stop, 500 and 1", source, action, reply.Status, f.errors.Value())
+		}
+	}
+}
+
+func TestErrorContinuesUnlessHandlerReachesRespond(t *testing.T) {
+	const (
+		deny  = ` function deny(h) h:respond({[":status"] = "403"}, "no") end`
+		fails = ` function envoy_on_request(h) h:headers():add("x-mode", modes[h:headers():get("x-key"):lower()]) end`
+	)
+	for _, source := range []string{
+		`local modes = {a = "strict"}` + deny + fails,
+		`local modes = {a = "deny", deny = "b"}` + deny + fails,
+		`local modes = {a = "strict", respond = "b"} modes.respond = nil` + fails,
+		`local modes, unused = {a = "strict"}, {"respond"}` + fails,
+	} {
+		f, _ := buildFilter(t, scriptConfig(source))
+		if action := f.Request(filtertest.New("GET", "/")); action != filter.Continue || f.errors.Value() != 1 {
+			t.Errorf("%s: Request() = %v with %d errors, want Continue and 1", source, action, f.errors.Value())
 		}
 	}
 }

@@ -56,8 +56,15 @@ func (ls *loadedScript) newState(
 // rewritesChunks reports whether handler evidently replaces streamed body
 // chunks: it can call setBytes, and cannot get a buffer from body().
 func (s *scriptState) rewritesChunks(handler vm.Value) bool {
-	names := s.ReachableNames(handler)
+	names, _ := s.ReachableNames(handler)
 	return names["setBytes"] && !names["body"]
+}
+
+// canRespond reports whether handler can call respond, even by a name that it reads from
+// a variable or a table.
+func (s *scriptState) canRespond(handler vm.Value) bool {
+	inCode, inData := s.ReachableNames(handler)
+	return inCode["respond"] || inData["respond"]
 }
 
 var errUnexpectedYield = errors.New("script performed an unexpected yield")

@@ -1,58 +1,96 @@
 package vm
 
-// ReachableNames returns the string constants, such as method names, of the
-// function fn and of the functions that it can reach through upvalues, global
-// variables, tables, metatables and modules.
-func (s *State) ReachableNames(fn Value) map[string]bool {
-	names := map[string]bool{}
-	seen := map[any]bool{}
-	pending := []Value{fn}
-	var moduleTables []*Table
+// ReachableNames returns the strings, such as method names, that the function fn can
+// reach through upvalues, global variables, tables, metatables and modules. inCode
+// has the constants of fn and of the functions that it reaches. inData has the values
+// of those variables, and the keys and values of those tables.
+func (s *State) ReachableNames(fn Value) (inCode, inData map[string]bool) {
+	search := nameSearch{
+		inCode:  map[string]bool{},
+		inData:  map[string]bool{},
+		seen:    map[any]bool{},
+		globals: s.globals,
+		pending: []Value{fn},
+	}
 	if pkg := s.globals.Field("package").Table(); pkg != nil {
 		for _, name := range [...]string{"loaded", "preload"} {
 			if modules := pkg.Field(name).Table(); modules != nil {
-				moduleTables = append(moduleTables, modules)
+				search.modules = append(search.modules, modules)
 			}
 		}
 	}
-	var visitCode func(*funcProto)
-	visitCode = func(p *funcProto) {
-		if seen[p] {
-			return
-		}
-		seen[p] = true
-		for _, c := range p.constants {
-			if name := c.asLuaString(); name != nil {
-				names[name.text] = true
-				pending = append(pending, s.globals.Get(c))
-				for _, modules := range moduleTables {
-					pending = append(pending, modules.Get(c))
-				}
-			}
-		}
-		for _, nested := range p.nestedFunctions {
-			visitCode(nested)
+	for len(search.pending) > 0 {
+		last := len(search.pending) - 1
+		v := search.pending[last]
+		search.pending = search.pending[:last]
+		search.visit(v)
+	}
+	return search.inCode, search.inData
+}
+
+// A nameSearch holds the state of [State.ReachableNames].
+type nameSearch struct {
+	inCode, inData map[string]bool
+	seen           map[any]bool
+	globals        *Table
+	modules        []*Table // the tables in which require looks
+	pending        []Value
+}
+
+// markSeen reports whether the search meets object for the first time.
+func (n *nameSearch) markSeen(object any) bool {
+	isNew := !n.seen[object]
+	n.seen[object] = true
+	return isNew
+}
+
+func (n *nameSearch) visit(v Value) {
+	if name := v.asLuaString(); name != nil && !n.inData[name.text] {
+		n.inData[name.text] = true
+		n.addModules(v)
+	}
+	if f := v.function(); f != nil && f.proto != nil && n.markSeen(f) {
+		n.visitCode(f.proto)
+		for _, cell := range f.upvalues {
+			n.pending = append(n.pending, cell.captured)
 		}
 	}
-	for len(pending) > 0 {
-		v := pending[len(pending)-1]
-		pending = pending[:len(pending)-1]
-		if f := v.function(); f != nil && f.proto != nil && !seen[f] {
-			seen[f] = true
-			visitCode(f.proto)
-			for _, cell := range f.upvalues {
-				pending = append(pending, cell.captured)
-			}
-		} else if t := v.Table(); t != nil && !seen[t] {
-			seen[t] = true
-			pending = append(pending, t.array...)
-			if t.metatable != nil {
-				pending = append(pending, t.metatable.Value())
-			}
-			for _, e := range t.hashEntries {
-				pending = append(pending, e.value)
-			}
+	if t := v.Table(); t != nil && n.markSeen(t) {
+		n.visitTable(t)
+	}
+}
+
+func (n *nameSearch) visitCode(p *funcProto) {
+	if !n.markSeen(p) {
+		return
+	}
+	for _, c := range p.constants {
+		if name := c.asLuaString(); name != nil {
+			n.inCode[name.text] = true
+			n.pending = append(n.pending, n.globals.Get(c))
+			n.addModules(c)
 		}
 	}
-	return names
+	for _, nested := range p.nestedFunctions {
+		n.visitCode(nested)
+	}
+}
+
+func (n *nameSearch) visitTable(t *Table) {
+	n.pending = append(n.pending, t.array...)
+	if t.metatable != nil {
+		n.pending = append(n.pending, t.metatable.Value())
+	}
+	for _, e := range t.hashEntries {
+		if !e.value.IsNil() { // the table keeps the keys of removed values
+			n.pending = append(n.pending, e.key, e.value)
+		}
+	}
+}
+
+// addModules adds what require would find for name to the search.
+func (n *nameSearch) addModules(name Value) {
+	for _, modules := range n.modules {
+		n.pending = append(n.pending, modules.Get(name))
+	}
 }
