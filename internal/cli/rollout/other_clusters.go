@@ -144,8 +144,7 @@ func (sn *Snapshot) PlanForOtherClusters(waypoint string, steps []KubectlStep) (
 // waypoint w is programmed. Earlier edits only prepare the move, and the Service
 // of w may not exist until then.
 func indexOfMove(steps []KubectlStep, w waypointRef) int {
-	wait := waitProgrammedStep(w)
-	start := 1 + slices.IndexFunc(steps, func(s KubectlStep) bool { return slices.Equal(s.Args, wait.Args) })
+	start := 1 + slices.IndexFunc(steps, func(s KubectlStep) bool { return s.programmed == w })
 	editsService := func(s KubectlStep) bool { return s.patch != nil && s.patch.kind == "Service" }
 	return start + max(slices.IndexFunc(steps[start:], editsService), 0)
 }

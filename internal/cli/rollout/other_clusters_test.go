@@ -1,8 +1,11 @@
 package rollout
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // globalShop returns a namespace whose Service cart and whose waypoint have the
@@ -98,22 +101,25 @@ func TestRollbackOfGlobalServiceIsNeverBlocked(t *testing.T) {
 	}
 }
 
+// The plan annotates a Service from a server-side apply before it creates the Gateway.
 func TestGlobalLabelWaitsForTheWaypointsService(t *testing.T) {
 	sn := globalShop(t, `"istio.io/global":"true"`, `"istio.io/global":"true",`)
+	const owners = `[{"manager":"kubectl","operation":"Apply","fieldsV1":{"f:spec":{}}}]`
+	testutil.NoError(t, json.Unmarshal([]byte(owners), &sn.Services[0].Metadata.ManagedFields))
 	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
-	if err != nil {
-		t.Fatal(err)
-	}
-	// A plan can edit a Service before it creates the Gateway.
-	preparation := labelStep(&sn.Services[0], jsonObject{"prepared": "true"})
-	_, steps = sn.PlanForOtherClusters("cart-waypoint", append([]KubectlStep{preparation}, steps...))
+	testutil.NoError(t, err)
+	_, steps = sn.PlanForOtherClusters("cart-waypoint", steps)
 	var commands strings.Builder
 	for _, s := range steps {
 		commands.WriteString(strings.Join(s.Args, " ") + "\n")
 	}
-	_, programmed, _ := strings.Cut(commands.String(), "--for=condition=Programmed")
-	beforeMove, _, _ := strings.Cut(programmed, "label service cart ")
-	if !strings.Contains(beforeMove, "label service cart-waypoint ") {
-		t.Errorf("the waypoint's Service is not labeled between its creation and the move:\n%s", commands.String())
+	rest := commands.String()
+	for _, want := range []string{
+		"annotate service cart ", "--for=condition=Programmed", "label service cart-waypoint ", "label service cart ",
+	} {
+		var found bool
+		if _, rest, found = strings.Cut(rest, want); !found {
+			t.Fatalf("%q is missing or too early in the plan:\n%s", want, commands.String())
+		}
 	}
 }
