@@ -166,11 +166,11 @@ func TestLongChecksContinueAfterAFix(t *testing.T) {
 	first := strings.TrimSpace(r.mustRun("git rev-parse --short=9 HEAD"))
 	r.mustRun(".ci/long race soak")
 	r.commit("waypoint/server.go")
-	r.mustRun(".ci/long race && MESHES=1 .ci/long meshes")
+	r.mustRun(".ci/long race && MESHES=1 .ci/long meshes && LAB_GROUPS=proxy .ci/long newest-lab")
 	r.commit("waypoint/server.go")
 
 	list := strings.Join(strings.Fields(r.mustRun(`.ci/long --list | sed -E 's/in [0-9]+ s, //'`)), " ")
-	for _, want := range []string{"older soak passed on " + first + " later commits: 2", "pending meshes"} {
+	for _, want := range []string{"older soak passed on " + first + " later commits: 2", "pending meshes", "pending newest-lab"} {
 		if !strings.Contains(list, want) {
 			t.Errorf("the list lacks %q:\n%s", want, list)
 		}
