@@ -53,7 +53,7 @@ func AllRuleDefinitions() []RuleDefinition {
 		{findingid.PathBypass, Warning, "on Envoy, a client can bypass a DENY rule, or notPaths in an ALLOW rule, " +
 			"with another form of the path, such as //admin"},
 		{findingid.PathPrefix, Info, "a path prefix does not end with a slash, so /api* also matches /api-internal"},
-		{findingid.HostPort, Warning, "a host is listed without a port, so it does not match a Host header that includes one"},
+		{findingid.HostPort, Warning, "a host is listed without a port, so an ALLOW rule misses a Host header that has one, and on Envoy so does a DENY rule"},
 		{findingid.HostForm, Error, "a host contains a URL scheme or a path, so it never matches"},
 		{findingid.WideHost, Warning, "a host suffix has no leading dot, so it also matches other domains"},
 		{findingid.HeaderName, Error, "a condition uses a pseudo-header or an invalid header name"},

@@ -22,7 +22,7 @@ The subcommands read YAML or JSON manifests from files, directories (recursively
 or standard input ("-"), including the output of "kubectl get -o yaml". The
 check, explain and convert subcommands also accept an Envoy config_dump or the
 output of "istioctl proxy-config listener -o json". With --cluster, check, explain,
-lint and diff read the live cluster.
+lint, diff, ready, replay and suggest read the live cluster.
 
 A decision covers every proxy that enforces a policy on the request path: the
 waypoint, ztunnel, sidecar or gateway.`,
