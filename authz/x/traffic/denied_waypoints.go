@@ -64,7 +64,8 @@ func (pg *PolicyGenerator) checkForwarders(policies []GeneratedPolicy) error {
 			admits := func(p *GeneratedPolicy) bool { return p.admits(principal) }
 			if len(atPods) > 0 && !slices.ContainsFunc(atPods, admits) {
 				messages = append(messages, fmt.Sprintf("policy %s/%s would deny the waypoint %q, which sends requests to the pods of %s; "+
-					"correct the label %s in the input, or add the log or metrics of the pods' ztunnel",
+					"correct the label %s in the input, or add the log or metrics of the pods' ztunnel; "+
+					"if the waypoint reaches the pods without mutual TLS, enable that first",
 					service.Namespace, atPods[0].Name, w.Namespace+"/"+w.Name, manifest.ObjectName(service), mesh.LabelUseWaypoint))
 			}
 		}

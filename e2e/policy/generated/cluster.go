@@ -200,8 +200,8 @@ type flow struct {
 	identity  string
 	// routed is true if an Envoy sent the request with its HTTP filters.
 	routed bool
-	// forwarded is true if a waypoint sent the request.
-	forwarded bool
+	// waypoint is the waypoint that sent the request, if any.
+	waypoint *pod
 }
 
 type transport int

@@ -5,8 +5,10 @@ package generated
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/prometheus/common/model"
@@ -96,6 +98,7 @@ func TestReady(t *testing.T) {
 func TestSuggest(t *testing.T) {
 	prometheus := startPrometheus(t)
 	var counts, incomplete tally
+	var declined atomic.Int64
 	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
 		m := withDryRun(Generate(seed, Options{}), func(int) bool { return false })
 		// Most users who follow the guide have few policies yet. If the target of one
@@ -106,7 +109,7 @@ func TestSuggest(t *testing.T) {
 				m = m.Without(o.ID())
 			}
 		}
-		requests, hasPlaintextRoute := identified(t, m, Requests(m, seed, 60))
+		requests, plaintextRoutes := identified(t, m, Requests(m, seed, 60))
 		if len(requests) == 0 {
 			return
 		}
@@ -116,8 +119,10 @@ func TestSuggest(t *testing.T) {
 			t.Fatalf("observe exited with %d, want 0: %s", code, calls)
 		}
 		out, code := runAuthz(calls, "suggest", "-", "-f", writeMesh(t, m), "--dry-run")
-		if code > 1 && hasPlaintextRoute {
+		isNamed := func(r plaintextRoute) bool { return r.isNamedIn(out, m) }
+		if code == 2 && slices.ContainsFunc(plaintextRoutes, isNamed) {
 			t.Logf("any policy for the pods would cut a waypoint's route, and suggest declined: %s", out)
+			declined.Add(1)
 			return
 		}
 		if code > 1 {
@@ -139,8 +144,10 @@ func TestSuggest(t *testing.T) {
 	})
 	t.Log(counts.String())
 	t.Log("with a missing waypoint:", incomplete.String())
-	if counts.all >= 50 && counts.ready*10 < counts.all*9 {
-		t.Errorf("%d of %d meshes are READY, want at least 90%%", counts.ready, counts.all)
+	t.Log("declined for a plaintext route:", declined.Load())
+	all := counts.all + int(declined.Load())
+	if all >= 50 && counts.ready*10 < all*9 {
+		t.Errorf("%d of %d meshes are READY, want at least 90%%", counts.ready, all)
 	}
 }
 
@@ -217,21 +224,34 @@ func TestReadyNeedsEvidence(t *testing.T) {
 	}
 }
 
+// A plaintextRoute leads from a waypoint to a pod without mutual TLS.
+type plaintextRoute struct{ waypoint, to *pod }
+
+// isNamedIn reports whether out is the error with which "suggest" declines to cut r.
+func (r plaintextRoute) isNamedIn(out string, m Mesh) bool {
+	return slices.ContainsFunc(m.OfKind("Service"), func(s Object) bool {
+		selectsPod := s.Namespace() == r.to.namespace && s.Text("spec.selector.app") == r.to.labels["app"]
+		want := fmt.Sprintf(`would deny the waypoint "%s/%s", which sends requests to the pods of %s;`,
+			r.waypoint.namespace, r.waypoint.name, s.ID())
+		return selectsPod && strings.Contains(out, want) && strings.Contains(out, "mutual TLS")
+	})
+}
+
 // identified returns the requests except for those that reach a pod in plaintext.
 // No rule on identities can admit these, so "suggest" leaves them out. The result
-// is empty if no request succeeds. It also reports whether a waypoint has
-// forwarded such a request.
-func identified(t *testing.T, m Mesh, requests []Request) (out []Request, hasPlaintextRoute bool) {
+// is empty if no request succeeds. It also returns the routes on which a waypoint
+// has forwarded such a request.
+func identified(t *testing.T, m Mesh, requests []Request) (out []Request, routes []plaintextRoute) {
 	t.Helper()
 	succeeded := false
 	Run(t, m, func(c *Cluster) {
 		for _, r := range requests {
 			keep, protected := true, false
-			c.onDeliver = func(_ *pod, f flow, o Outcome) {
+			c.onDeliver = func(to *pod, f flow, o Outcome) {
 				keep = keep && f.identity != ""
 				protected = protected || o.Decision == Allow
-				if f.forwarded && f.identity == "" {
-					hasPlaintextRoute = true
+				if f.waypoint != nil && f.identity == "" {
+					routes = append(routes, plaintextRoute{f.waypoint, to})
 				}
 			}
 			for range 8 {
@@ -244,9 +264,9 @@ func identified(t *testing.T, m Mesh, requests []Request) (out []Request, hasPla
 		}
 	})
 	if !succeeded {
-		return nil, hasPlaintextRoute
+		return nil, routes
 	}
-	return out, hasPlaintextRoute
+	return out, routes
 }
 
 // A tally counts trials. It is safe for concurrent use.

@@ -194,7 +194,7 @@ func (c *Cluster) sendToWaypoint(client, p *pod, f flow) Outcome {
 	if json.Unmarshal([]byte(text), &a) != nil {
 		return c.endedAtWaypoint(&f, status)
 	}
-	f.forwarded = true
+	f.waypoint = p
 	f.to = a.To
 	f.transport = a.Transport
 	f.identity = ""
