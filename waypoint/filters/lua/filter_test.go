@@ -307,6 +307,7 @@ func TestErrorInGuardFailsRequest(t *testing.T) {
 		`package.preload.guard = function() return ` + deny + ` end` + check + `require("guard")(h) end end`,
 		`package.preload.guard = function() return ` + deny + ` end local name = "guard"` + check + `require(name)(h) end end`,
 		`local guards = {[` + deny + `] = true}` + check + `for guard in pairs(guards) do guard(h) end end end`,
+		`deny = ` + deny + ` local name = "deny"` + check + `getfenv()[name](h) end end`,
 		`local method = "respond"` + check + `h[method](h, {[":status"] = "403"}, "no") end end`,
 		`Methods = {deny = "respond"}` + check + `h[Methods.deny](h, {[":status"] = "403"}, "no") end end`,
 		`local calls = {respond = {[":status"] = "403"}}` + check + `for name, a in pairs(calls) do h[name](h, a) end end end`,
@@ -330,6 +331,9 @@ func TestErrorContinuesUnlessHandlerReachesRespond(t *testing.T) {
 		`local modes = {a = "strict"}` + deny + fails,
 		`local modes = {a = "deny", deny = "b"}` + deny + fails,
 		`local modes = {a = "strict", respond = "b"} modes.respond = nil` + fails,
+		`local modes = {package = "parcel", a = "_G"}` + deny + fails,
+		`local modes = {package = "parcel", "_G"} setmetatable(modes, {__call = function() require("bit") end})` + deny + fails,
+		`local modes = {a = "auth"}` + deny + ` package.preload.auth = function() return deny end` + fails,
 		`local modes, unused = {a = "strict"}, {"respond"}` + fails,
 	} {
 		f, _ := buildFilter(t, scriptConfig(source))

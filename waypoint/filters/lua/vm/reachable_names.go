@@ -12,7 +12,8 @@ func (s *State) ReachableNames(fn Value) (inCode, inData map[string]bool) {
 		globals: s.globals,
 		pending: []Value{fn},
 	}
-	if pkg := s.globals.Field("package").Table(); pkg != nil {
+	pkg := s.globals.Field("package").Table()
+	if pkg != nil {
 		for _, name := range [...]string{"loaded", "preload"} {
 			if modules := pkg.Field(name).Table(); modules != nil {
 				search.modules = append(search.modules, modules)
@@ -24,6 +25,10 @@ func (s *State) ReachableNames(fn Value) (inCode, inData map[string]bool) {
 		v := search.pending[last]
 		search.pending = search.pending[:last]
 		search.visit(v)
+		// Only require turns a string from data into a module.
+		if search.inCode["require"] {
+			search.addModulesOfData(pkg)
+		}
 	}
 	return search.inCode, search.inData
 }
@@ -35,6 +40,7 @@ type nameSearch struct {
 	globals        *Table
 	modules        []*Table // the tables in which require looks
 	pending        []Value
+	moduleNames    []Value // the strings of inData that have not been looked up in modules
 }
 
 // markSeen reports whether the search meets object for the first time.
@@ -47,7 +53,7 @@ func (n *nameSearch) markSeen(object any) bool {
 func (n *nameSearch) visit(v Value) {
 	if name := v.asLuaString(); name != nil && !n.inData[name.text] {
 		n.inData[name.text] = true
-		n.addModules(v)
+		n.moduleNames = append(n.moduleNames, v)
 	}
 	if f := v.function(); f != nil && f.proto != nil && n.markSeen(f) {
 		n.visitCode(f.proto)
@@ -68,7 +74,12 @@ func (n *nameSearch) visitCode(p *funcProto) {
 		if name := c.asLuaString(); name != nil {
 			n.inCode[name.text] = true
 			n.pending = append(n.pending, n.globals.Get(c))
-			n.addModules(c)
+			for _, modules := range n.modules {
+				n.pending = append(n.pending, modules.Get(c))
+			}
+			if name.text == "getfenv" {
+				n.pending = append(n.pending, n.globals.Value())
+			}
 		}
 	}
 	for _, nested := range p.nestedFunctions {
@@ -88,9 +99,16 @@ func (n *nameSearch) visitTable(t *Table) {
 	}
 }
 
-// addModules adds what require would find for name to the search.
-func (n *nameSearch) addModules(name Value) {
-	for _, modules := range n.modules {
-		n.pending = append(n.pending, modules.Get(name))
+// addModulesOfData adds the modules that n.moduleNames name to the search. It omits _G and
+// pkg, the module "package", because that ordinary word would lead to every global variable.
+func (n *nameSearch) addModulesOfData(pkg *Table) {
+	for _, name := range n.moduleNames {
+		for _, modules := range n.modules {
+			module := modules.Get(name)
+			if t := module.Table(); t != pkg && t != n.globals {
+				n.pending = append(n.pending, module)
+			}
+		}
 	}
+	n.moduleNames = nil
 }
