@@ -12,7 +12,8 @@ import (
 // differsFrom reports whether r and other have different decisions, or leave the decision
 // to different extension providers.
 func (r *ReplayResult) differsFrom(other *ReplayResult) bool {
-	hasSameProviders := slices.Equal(r.providers, other.providers) && slices.Equal(r.certainProviders, other.certainProviders)
+	hasSameProviders := slices.Equal(r.providers, other.providers) &&
+		slices.Equal(r.certainProviders, other.certainProviders)
 	return r.Decision != other.Decision || !hasSameProviders
 }
 
