@@ -145,9 +145,14 @@ func TestSuggest(t *testing.T) {
 	t.Log(counts.String())
 	t.Log("with a missing waypoint:", incomplete.String())
 	t.Log("declined for a plaintext route:", declined.Load())
-	all := counts.all + int(declined.Load())
-	if all >= 50 && counts.ready*10 < all*9 {
-		t.Errorf("%d of %d meshes are READY, want at least 90%%", counts.ready, all)
+	if counts.all < 50 {
+		return
+	}
+	if counts.ready*10 < counts.all*9 {
+		t.Errorf("%d of %d meshes are READY, want at least 90%%", counts.ready, counts.all)
+	}
+	if n := int(declined.Load()); n*20 > counts.all {
+		t.Errorf("suggest declined %d meshes beside %d others, want at most 5%%", n, counts.all)
 	}
 }
 
