@@ -7,6 +7,7 @@ package pacing
 import (
 	"os"
 	"runtime"
+	"runtime/metrics"
 	"time"
 )
 
@@ -15,9 +16,15 @@ const (
 	// usual latency.
 	slice = 200 * time.Microsecond
 	// workPerPause is how many times longer the work runs than it pauses. On a
-	// saturated thread, a pause lasts as long as the whole queue of requests. Without
+	// busy thread, a pause lasts as long as the whole queue of requests. Without
 	// this limit, a new DENY policy would wait for seconds.
 	workPerPause = 2
+	// allowance is how long the work may pause beyond that share. Without it, one
+	// request would use up the share, and the next would wait for milliseconds.
+	allowance = 20 * time.Millisecond
+	// saturatedQueue is the number of runnable goroutines above which the work does
+	// not pause. Requests then mostly wait for each other, so they would gain little.
+	saturatedQueue = 32
 )
 
 // A Pacer paces one piece of work, such as a scrape. The zero value is ready to
@@ -28,11 +35,12 @@ type Pacer struct {
 }
 
 // Step marks a point at which the work may pause. It pauses only if the process
-// has a single thread, and only for as long as other goroutines have work to do.
-// The pauses take at most a third of the time, plus the length of the last one.
+// has a single thread that is not saturated, and only for as long as other
+// goroutines have work to do. The pauses take at most a third of the time, plus
+// 20 ms and the length of the last one.
 func (p *Pacer) Step() {
 	p.step(func() {
-		if runtime.GOMAXPROCS(0) == 1 {
+		if runtime.GOMAXPROCS(0) == 1 && runnableGoroutines() <= saturatedQueue {
 			awaitPoller()
 		}
 	})
@@ -44,7 +52,7 @@ func (p *Pacer) step(pause func()) {
 		p.resumed = now
 	}
 	running := now.Sub(p.resumed)
-	hasUsedShare := p.paused*workPerPause > p.worked+running
+	hasUsedShare := p.paused > allowance+(p.worked+running)/workPerPause
 	if running < slice || hasUsedShare {
 		return
 	}
@@ -52,6 +60,13 @@ func (p *Pacer) step(pause func()) {
 	p.worked += running
 	p.resumed = time.Now()
 	p.paused += p.resumed.Sub(now)
+}
+
+// runnableGoroutines returns the number of goroutines that wait for a thread.
+func runnableGoroutines() uint64 {
+	sample := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
 }
 
 // awaitPoller returns once the runtime has polled the network. It waits for a pipe

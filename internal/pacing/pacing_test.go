@@ -5,6 +5,7 @@ package pacing
 import (
 	"os"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -49,6 +50,49 @@ func TestStepLetsReaderRun(t *testing.T) {
 	}
 }
 
+func TestStepDoesNotWaitForLongQueue(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	// The runtime can also preempt this goroutine, so a few rounds may run the queue.
+	const rounds, queue = 100, 100
+	waited := 0
+	for range rounds {
+		var ran atomic.Bool
+		var requests sync.WaitGroup
+		for range queue {
+			requests.Go(func() { ran.Store(true) })
+		}
+		p := Pacer{resumed: time.Now().Add(-slice)}
+		p.Step()
+		if ran.Load() {
+			waited++
+		}
+		requests.Wait()
+	}
+	if waited > rounds/4 {
+		t.Errorf("the work waited for %d goroutines in %d of %d rounds", queue, waited, rounds)
+	}
+}
+
+// TestShortWorkPausesForEveryRequest simulates 4 ms of work beside requests that each
+// take longer than the work's share.
+func TestShortWorkPausesForEveryRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const slices = 20
+		p := Pacer{resumed: time.Now()}
+		pauses := 0
+		for range slices {
+			time.Sleep(slice)
+			p.step(func() {
+				pauses++
+				time.Sleep(500 * time.Microsecond)
+			})
+		}
+		if pauses != slices {
+			t.Errorf("got %d pauses in %d slices, want one in each", pauses, slices)
+		}
+	})
+}
+
 // TestPausesTakeOnlyTheirShare simulates an update of one second beside queues of
 // requests that each pause has to wait for.
 func TestPausesTakeOnlyTheirShare(t *testing.T) {
@@ -72,7 +116,7 @@ func TestPausesTakeOnlyTheirShare(t *testing.T) {
 				})
 				time.Sleep(workPerStep)
 			}
-			if took, limit := time.Since(began), work*3/2+c.queue; took > limit {
+			if took, limit := time.Since(began), work*3/2+20*time.Millisecond+c.queue; took > limit {
 				t.Errorf("with pauses of %v, the work took %v, want at most %v", c.queue, took, limit)
 			}
 			if pauses < c.minPauses {
