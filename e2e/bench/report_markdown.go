@@ -215,10 +215,24 @@ reference and not a strict minimum: a proxy with a different TLS library or I/O 
 - Other scenarios without load report the memory after it has settled. gowaypoint uses more while it loads the
   configuration or opens the tunnels.
 `, r.Command, m.StartTime.Format("2006-01-02"), cmp.Or(m.Commit, "(unknown)"),
-		m.CPUs, m.CPUModel, software, r.describeMachineLoad(),
+		m.CPUs, m.CPUModel, software, r.describeMachineLoad()+r.describeLaterCommits(),
 		describeCPUs(m.ProxyCPUs), describeCPUs(m.LoadGeneratorCPUs), r.LongSeconds, r.LongWarmupSeconds,
 		r.MeasureSeconds, r.WarmupSeconds, formatThousands(r.TailRequests), r.describeRounds(),
 		minSustainedRatePercent, saturatedCPUPercent, r.IdleSeconds)
+}
+
+// describeLaterCommits returns a line for each commit on which scenarios were measured again.
+func (r *Report) describeLaterCommits() (text string) {
+	names := map[string][]string{}
+	for _, scenario := range slices.Sorted(maps.Keys(r.LaterCommits)) {
+		commit := r.LaterCommits[scenario]
+		names[commit] = append(names[commit], "`"+scenario+"`")
+	}
+	for _, commit := range slices.Sorted(maps.Keys(names)) {
+		text += fmt.Sprintf("\nThese scenarios are from a later run of the proxies, at commit %s: %s.",
+			commit, strings.Join(names[commit], ", "))
+	}
+	return text
 }
 
 // describeRounds returns a sentence that states how many rounds were measured.

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"time"
@@ -41,6 +42,9 @@ type Report struct {
 	// SkippedScenarios lists the requested scenarios that could not be
 	// measured, each with its reason.
 	SkippedScenarios []*SkipError `json:"left_out,omitempty"`
+	// LaterCommits has the commit of each scenario that was measured again on another
+	// commit than that of Machine.
+	LaterCommits map[string]string `json:"later_commits,omitempty"`
 }
 
 // A Summary holds the results of one benchmark scenario for one proxy. It
@@ -74,8 +78,20 @@ func (r *Report) AddSample(s *Sample) {
 // Merge adds the samples of a later run to r as further rounds. The later run's
 // machine description and settings replace those of r, and so do its growth
 // results if it has any.
+//
+// If the later run measured another commit, it only replaces the results of its own
+// scenarios, so that no median mixes two builds.
 func (r *Report) Merge(later *Report) {
+	if !r.IsEmpty() && later.Machine.Commit != r.Machine.Commit {
+		r.replaceScenarios(later)
+		return
+	}
+	haproxyVersion := cmp.Or(later.Machine.HAProxyVersion, r.Machine.HAProxyVersion)
 	r.Machine = later.Machine
+	r.Machine.HAProxyVersion = haproxyVersion
+	if later.LaterCommits != nil {
+		r.LaterCommits = later.LaterCommits
+	}
 	r.Command = later.Command
 	r.MeasureSeconds = later.MeasureSeconds
 	r.WarmupSeconds = later.WarmupSeconds
@@ -93,6 +109,36 @@ func (r *Report) Merge(later *Report) {
 	}
 	if len(later.ScalabilityResults) > 0 {
 		r.ScalabilityResults = later.ScalabilityResults
+	}
+}
+
+// replaceScenarios replaces the samples of the scenarios that later has measured, and
+// records its commit for them.
+func (r *Report) replaceScenarios(later *Report) {
+	if r.LaterCommits == nil {
+		r.LaterCommits = map[string]string{}
+	}
+	commit := cmp.Or(later.Machine.Commit, "(unknown)")
+	var order []string // the tables follow the order of the samples
+	for _, s := range slices.Concat(r.Samples, later.Samples) {
+		if !slices.Contains(order, s.Scenario) {
+			order = append(order, s.Scenario)
+		}
+	}
+	for _, s := range later.Samples {
+		r.LaterCommits[s.Scenario] = commit
+		r.Samples = slices.DeleteFunc(r.Samples, func(old *Sample) bool { return old.Scenario == s.Scenario })
+	}
+	r.Samples = append(r.Samples, later.Samples...)
+	slices.SortStableFunc(r.Samples, func(a, b *Sample) int {
+		return slices.Index(order, a.Scenario) - slices.Index(order, b.Scenario)
+	})
+	for _, e := range later.SkippedScenarios {
+		r.RecordSkip(e)
+	}
+	if len(later.ScalabilityResults) > 0 {
+		r.ScalabilityResults = later.ScalabilityResults
+		r.LaterCommits["growth"] = commit
 	}
 }
 

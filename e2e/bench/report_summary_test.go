@@ -1,7 +1,9 @@
 package bench
 
 import (
+	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,6 +49,35 @@ func TestSummaryIsMedianAndRatio(t *testing.T) {
 	}
 	if math.Abs(w.MemoryRatioToReference-0.4) > 1e-9 {
 		t.Errorf("MemoryRatioToReference = %v, want 0.4", w.MemoryRatioToReference)
+	}
+}
+
+func TestRunOnAnotherCommitReplacesItsScenarios(t *testing.T) {
+	run := func(commit string, cpu float64, scenarios ...string) *Report {
+		r := &Report{Machine: Machine{Commit: commit}}
+		for _, name := range scenarios {
+			r.AddSample(newSample(name, "waypoint", cpu, 1000, 40))
+		}
+		return r
+	}
+	r := &Report{}
+	r.Merge(run("old", 10, "2x50", "4x99"))
+	r.Merge(run("old", 20, "2x50", "4x99"))
+	r.Merge(run("new", 5, "2x50"))
+	r.Summarize()
+	var got []string
+	for _, s := range r.Summary {
+		got = append(got, fmt.Sprintf("%s: %g in %d", s.Scenario, s.MedianSample.CPUMicrosPerReq, s.RoundCount))
+	}
+	if want := []string{"2x50: 5 in 1", "4x99: 15 in 2"}; !slices.Equal(got, want) {
+		t.Errorf("summary = %q, want %q", got, want)
+	}
+	var method strings.Builder
+	r.writeMethodologySection(&method)
+	for _, want := range []string{"at commit old;", "at commit new: `2x50`."} {
+		if !strings.Contains(method.String(), want) {
+			t.Errorf("the method lacks %q:\n%s", want, method.String())
+		}
 	}
 }
 

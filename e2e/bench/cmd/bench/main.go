@@ -75,7 +75,8 @@ func main() {
 	flag.StringVar(&o.reportFile, "report", "",
 		"file for the Markdown report; the chart is written to "+bench.ChartPath+" in the same directory")
 	flag.StringVar(&o.savedResultFiles, "from", "",
-		"comma-separated files with the raw results of earlier runs on this machine, to include as further rounds")
+		"comma-separated files with the raw results of earlier runs on this machine, to include as further rounds; "+
+			"a later run on another commit replaces the scenarios that it measured")
 	flag.BoolVar(&o.checkTargets, "check", false,
 		"exit with status 1 if a target is still missed after measuring its scenarios in additional rounds")
 	flag.BoolVar(&o.allowTargetTolerance, "slack", false, "with -check, allow results to miss a target by a third")
@@ -114,7 +115,11 @@ func run(ctx context.Context, o commandFlags) error {
 		return err
 	}
 	if o.rounds > 0 {
-		err = measure(ctx, o, scenarios, report)
+		measured := &bench.Report{Command: report.Command}
+		err = measure(ctx, o, scenarios, measured)
+		if !measured.IsEmpty() || report.IsEmpty() {
+			report.Merge(measured)
+		}
 	}
 	report.Summarize()
 	// A failed run saves its partial results, but does not replace the report.
