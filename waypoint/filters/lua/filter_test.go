@@ -306,6 +306,8 @@ func TestErrorInGuardFailsRequest(t *testing.T) {
 		`local guard = setmetatable({}, {__index = {deny = ` + deny + `}})` + check + `guard.deny(h) end end`,
 		`package.preload.guard = function() return ` + deny + ` end` + check + `require("guard")(h) end end`,
 		`package.preload.guard = function() return ` + deny + ` end local name = "guard"` + check + `require(name)(h) end end`,
+		`package.preload.guard = function() return ` + deny + ` end local load, name = require, "guard"` + check + `load(name)(h) end end`,
+		`deny = ` + deny + ` local env, name = getfenv, "deny"` + check + `env()[name](h) end end`,
 		`local guards = {[` + deny + `] = true}` + check + `for guard in pairs(guards) do guard(h) end end end`,
 		`deny = ` + deny + ` local name = "deny"` + check + `getfenv()[name](h) end end`,
 		`local method = "respond"` + check + `h[method](h, {[":status"] = "403"}, "no") end end`,

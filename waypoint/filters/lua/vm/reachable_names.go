@@ -26,7 +26,7 @@ func (s *State) ReachableNames(fn Value) (inCode, inData map[string]bool) {
 		search.pending = search.pending[:last]
 		search.visit(v)
 		// Only require turns a string from data into a module.
-		if search.inCode["require"] {
+		if search.usesRequire {
 			search.addModulesOfData(pkg)
 		}
 	}
@@ -40,6 +40,7 @@ type nameSearch struct {
 	globals        *Table
 	modules        []*Table // the tables in which require looks
 	pending        []Value
+	usesRequire    bool
 	moduleNames    []Value // the strings of inData that have not been looked up in modules
 }
 
@@ -55,14 +56,28 @@ func (n *nameSearch) visit(v Value) {
 		n.inData[name.text] = true
 		n.moduleNames = append(n.moduleNames, v)
 	}
-	if f := v.function(); f != nil && f.proto != nil && n.markSeen(f) {
-		n.visitCode(f.proto)
-		for _, cell := range f.upvalues {
-			n.pending = append(n.pending, cell.captured)
-		}
+	if f := v.function(); f != nil && n.markSeen(f) {
+		n.visitFunction(f)
 	}
 	if t := v.Table(); t != nil && n.markSeen(t) {
 		n.visitTable(t)
+	}
+}
+
+func (n *nameSearch) visitFunction(f *function) {
+	// A script may call these under any name, as after "local require = require".
+	switch f {
+	case n.globals.Field("require").function():
+		n.usesRequire = true
+	case n.globals.Field("getfenv").function():
+		n.pending = append(n.pending, n.globals.Value())
+	}
+	if f.proto == nil {
+		return
+	}
+	n.visitCode(f.proto)
+	for _, cell := range f.upvalues {
+		n.pending = append(n.pending, cell.captured)
 	}
 }
 
@@ -76,9 +91,6 @@ func (n *nameSearch) visitCode(p *funcProto) {
 			n.pending = append(n.pending, n.globals.Get(c))
 			for _, modules := range n.modules {
 				n.pending = append(n.pending, modules.Get(c))
-			}
-			if name.text == "getfenv" {
-				n.pending = append(n.pending, n.globals.Value())
 			}
 		}
 	}
