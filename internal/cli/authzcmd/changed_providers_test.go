@@ -16,6 +16,10 @@ func TestComparisonsShowChangedProvider(t *testing.T) {
 		mesh = strings.Replace(mesh, ambientLabel, "istio-injection: enabled", 1)
 		return mesh + policyYAML("opa", cartSelector+", action: CUSTOM, provider: {name: opa}, rules: [{}]")
 	}
+	inUnknownMode := func(provider string) string {
+		return serviceYAML("cart", "") + cartDeploymentYAML("") +
+			policyYAML("ask", cartSelector+", action: CUSTOM, provider: {name: "+provider+"}, rules: [{}]")
+	}
 	files := func(path, before, after string) map[string]string {
 		return map[string]string{
 			"old.yaml": before,
@@ -42,6 +46,7 @@ func TestComparisonsShowChangedProvider(t *testing.T) {
 		{"added for another path", files("/cart", onEnvoy, withSSO), compare, exitOK, unchanged},
 		{"only gowaypoint asks", files("/Admin/", "", withSSO), replay, exitOK, "would change:\n\n     1  ALLOWED -> UNKNOWN  GET /Admin/"},
 		{"both proxies ask", files("/admin", "", withSSO), replay, exitOK, "!gowaypoint"},
+		{"diff for pods that may have a sidecar", files("", inUnknownMode("old"), inUnknownMode("opa")), "diff old.yaml new.yaml", exitDenied, "delegated to provider opa"},
 		{"diff", files("", onEnvoy+policyYAML("login", custom("old")), withSSO), "diff old.yaml new.yaml", exitDenied, "delegated to provider sso"},
 	}
 	runCommandCases(t, cases)
