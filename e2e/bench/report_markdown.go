@@ -225,7 +225,7 @@ reference and not a strict minimum: a proxy with a different TLS library or I/O 
 func (r *Report) describeLaterCommits() (text string) {
 	names := map[string][]string{}
 	for _, scenario := range slices.Sorted(maps.Keys(r.LaterCommits)) {
-		commit := r.LaterCommits[scenario]
+		commit := cmp.Or(r.LaterCommits[scenario], "(unknown)")
 		names[commit] = append(names[commit], "`"+scenario+"`")
 	}
 	for _, commit := range slices.Sorted(maps.Keys(names)) {

@@ -79,19 +79,44 @@ func (r *Report) AddSample(s *Sample) {
 // machine description and settings replace those of r, and so do its growth
 // results if it has any.
 //
-// If the later run measured another commit, it only replaces the results of its own
-// scenarios, so that no median mixes two builds.
+// If the later run measured another commit, r keeps its description, and the scenarios
+// of that run replace those of r for all proxies. No median then mixes two builds, and no
+// ratio two runs.
 func (r *Report) Merge(later *Report) {
-	if !r.IsEmpty() && later.Machine.Commit != r.Machine.Commit {
-		r.replaceScenarios(later)
-		return
+	commit := later.Machine.Commit
+	isWaypoint := func(s *Sample) bool { return s.ProxyName == ProxyWaypoint }
+	measuresBuild := commit != "" || slices.ContainsFunc(later.Samples, isWaypoint)
+	if r.IsEmpty() || commit == r.Machine.Commit {
+		r.takeSettings(later)
 	}
+	var order []string // the tables follow the order of the samples
+	for _, s := range slices.Concat(r.Samples, later.Samples) {
+		if !slices.Contains(order, s.Scenario) {
+			order = append(order, s.Scenario)
+		}
+	}
+	for _, s := range later.Samples {
+		if measuresBuild && r.setCommit(s.Scenario, later.commitOf(s.Scenario)) {
+			r.Samples = slices.DeleteFunc(r.Samples, func(old *Sample) bool { return old.Scenario == s.Scenario })
+		}
+		r.AddSample(s)
+	}
+	slices.SortStableFunc(r.Samples, func(a, b *Sample) int {
+		return slices.Index(order, a.Scenario) - slices.Index(order, b.Scenario)
+	})
+	for _, e := range later.SkippedScenarios {
+		r.RecordSkip(e)
+	}
+	if len(later.ScalabilityResults) > 0 {
+		r.ScalabilityResults = later.ScalabilityResults
+		r.setCommit("growth", later.commitOf("growth"))
+	}
+}
+
+func (r *Report) takeSettings(later *Report) {
 	haproxyVersion := cmp.Or(later.Machine.HAProxyVersion, r.Machine.HAProxyVersion)
 	r.Machine = later.Machine
 	r.Machine.HAProxyVersion = haproxyVersion
-	if later.LaterCommits != nil {
-		r.LaterCommits = later.LaterCommits
-	}
 	r.Command = later.Command
 	r.MeasureSeconds = later.MeasureSeconds
 	r.WarmupSeconds = later.WarmupSeconds
@@ -101,45 +126,26 @@ func (r *Report) Merge(later *Report) {
 	r.TailRequests = later.TailRequests
 	r.ProxyNames = later.ProxyNames
 	r.ReferenceProxy = later.ReferenceProxy
-	for _, s := range later.Samples {
-		r.AddSample(s)
-	}
-	for _, e := range later.SkippedScenarios {
-		r.RecordSkip(e)
-	}
-	if len(later.ScalabilityResults) > 0 {
-		r.ScalabilityResults = later.ScalabilityResults
-	}
 }
 
-// replaceScenarios replaces the samples of the scenarios that later has measured, and
-// records its commit for them.
-func (r *Report) replaceScenarios(later *Report) {
+// commitOf returns the commit on which a scenario was measured, or "" if that is unknown.
+func (r *Report) commitOf(scenario string) string {
+	if commit, ok := r.LaterCommits[scenario]; ok {
+		return commit
+	}
+	return r.Machine.Commit
+}
+
+// setCommit records the commit of a scenario, and reports whether it has changed.
+func (r *Report) setCommit(scenario, commit string) bool {
+	if r.commitOf(scenario) == commit {
+		return false
+	}
 	if r.LaterCommits == nil {
 		r.LaterCommits = map[string]string{}
 	}
-	commit := cmp.Or(later.Machine.Commit, "(unknown)")
-	var order []string // the tables follow the order of the samples
-	for _, s := range slices.Concat(r.Samples, later.Samples) {
-		if !slices.Contains(order, s.Scenario) {
-			order = append(order, s.Scenario)
-		}
-	}
-	for _, s := range later.Samples {
-		r.LaterCommits[s.Scenario] = commit
-		r.Samples = slices.DeleteFunc(r.Samples, func(old *Sample) bool { return old.Scenario == s.Scenario })
-	}
-	r.Samples = append(r.Samples, later.Samples...)
-	slices.SortStableFunc(r.Samples, func(a, b *Sample) int {
-		return slices.Index(order, a.Scenario) - slices.Index(order, b.Scenario)
-	})
-	for _, e := range later.SkippedScenarios {
-		r.RecordSkip(e)
-	}
-	if len(later.ScalabilityResults) > 0 {
-		r.ScalabilityResults = later.ScalabilityResults
-		r.LaterCommits["growth"] = commit
-	}
+	r.LaterCommits[scenario] = commit
+	return true
 }
 
 // RoundCount returns how many times the named benchmark scenario has been

@@ -63,13 +63,15 @@ func TestRunOnAnotherCommitReplacesItsScenarios(t *testing.T) {
 	r := &Report{}
 	r.Merge(run("old", 10, "2x50", "4x99"))
 	r.Merge(run("old", 20, "2x50", "4x99"))
-	r.Merge(run("new", 5, "2x50"))
+	r.Merge(run("new", 4, "2x50"))
+	r.Merge(run("new", 6, "2x50"))
+	r.Merge(&Report{Samples: []*Sample{newSample("4x99", "envoy", 90, 1000, 40)}})
 	r.Summarize()
 	var got []string
 	for _, s := range r.Summary {
 		got = append(got, fmt.Sprintf("%s: %g in %d", s.Scenario, s.MedianSample.CPUMicrosPerReq, s.RoundCount))
 	}
-	if want := []string{"2x50: 5 in 1", "4x99: 15 in 2"}; !slices.Equal(got, want) {
+	if want := []string{"2x50: 5 in 2", "4x99: 15 in 2", "4x99: 90 in 1"}; !slices.Equal(got, want) {
 		t.Errorf("summary = %q, want %q", got, want)
 	}
 	var method strings.Builder
