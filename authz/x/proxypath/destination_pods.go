@@ -307,7 +307,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 				}
 				p.ReceivesPlaintext = t.plaintext
 				p.RejectionReason = t.rejectionReason
-				w := ProxySequence{Proxies: slices.Clone(precedingProxies)}
+				w := ProxySequence{Proxies: slices.Clone(precedingProxies), Pods: []PodsInMode{{c.workloadRef, mode}}}
 				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
 				if p.Target.Workload != nil && !t.bypassesSidecar {
 					w.Unknowns = f.podUnknowns(len(precedingProxies), &p, decides)
@@ -330,6 +330,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 					continue
 				}
 				g := &groups[at]
+				g.path.Pods = append(g.path.Pods, w.Pods...)
 				if g.pods == c && c.Mode == istio.ModeUnknown && g.mode != modeCondition {
 					g.mode = "" // Both modes take this path.
 				}

@@ -160,11 +160,28 @@ type ProxySequence struct {
 	BackendPort uint16
 	// Unknowns lists the objects on the path whose effect is not predicted.
 	Unknowns []Unknown
+	// Pods lists the destination pods that this path leads to. It is empty if the path
+	// ends elsewhere.
+	Pods []PodsInMode
 
 	conditions conditionList // the parts of AppliesWhenText
 	// podsCondition says which of several pods receive the request. conditions has it
 	// only if it says nothing else about the pods.
 	podsCondition string
+}
+
+// A PodsInMode is a workload in one of the data plane modes that it may have.
+type PodsInMode struct {
+	Workload istio.Object
+	Mode     istio.Mode
+}
+
+// DiffersInPodMode reports whether s and other lead to the same pods in different modes.
+func (s *ProxySequence) DiffersInPodMode(other *ProxySequence) bool {
+	return slices.ContainsFunc(s.Pods, func(a PodsInMode) bool {
+		hasOtherMode := func(b PodsInMode) bool { return a.Workload == b.Workload && a.Mode != b.Mode }
+		return !slices.Contains(other.Pods, a) && slices.ContainsFunc(other.Pods, hasOtherMode)
+	})
 }
 
 // An Unknown is an object on a [ProxySequence] whose effect is not predicted.

@@ -55,12 +55,19 @@ func (r *Replayer) decideThrough(waypoint string, e *LogEntry) (ReplayResult, er
 		return result, nil
 	}
 	opposite, err := r.assuming(doubtful, result.Decision == Denied).decideAsLogged(waypoint, e)
-	if err != nil || (opposite.Decision == result.Decision && opposite.ExtAuthzProvider == result.ExtAuthzProvider) {
+	if err != nil || !opposite.differsFrom(&result) {
 		return result, err
+	}
+	best := &result
+	if result.Decision == Denied {
+		best = &opposite
 	}
 	return ReplayResult{
 		Decision:        Unknown,
 		Explain:         constantStringFunc("part of the path that the log has masked"),
+		evaluation:      best.evaluation,
+		evaluator:       best.evaluator,
+		doubt:           describeSet(doubtful),
 		withoutWaypoint: result.withoutWaypoint,
 	}, nil
 }

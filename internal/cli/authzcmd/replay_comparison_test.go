@@ -1,0 +1,113 @@
+package authzcmd
+
+import (
+	"strings"
+	"testing"
+)
+
+const (
+	compareWithOld     = "replay -f new.yaml log --before old.yaml"
+	noDecisionsChanged = "no decisions changed"
+)
+
+// editAndLog returns two versions of the manifests, and a log of one request without its client.
+func editAndLog(path, before, after string) map[string]string {
+	return map[string]string{
+		"old.yaml": before,
+		"new.yaml": after,
+		"log":      `{"method":"GET","path":"` + path + `","code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local"}`,
+	}
+}
+
+// editAndSidecarLog is like editAndLog for a request that the client's sidecar has logged.
+func editAndSidecarLog(before, after string) map[string]string {
+	files := editAndLog("/cart", before, after)
+	files["log"] = strings.Replace(files["log"], "inbound-vip|80|http|", "outbound|80||", 1)
+	return files
+}
+
+func TestReplayComparesUndecidedRequests(t *testing.T) {
+	rule := func(clients, paths string) string {
+		return "{from: [{source: {namespaces: [" + clients + "]}}], to: [{operation: {paths: [" + paths + "]}}]}"
+	}
+	allow := func(rules ...string) string {
+		return policyYAML("allow", cartTargetRef+", rules: ["+strings.Join(rules, ", ")+"]")
+	}
+	denyJobs := cartTargetRef + ", action: DENY, rules: [" + rule("jobs", "/cart") + "]"
+	byHeader := func(value string) string {
+		return policyYAML("login", cartTargetRef+", action: CUSTOM, provider: {name: sso}, "+
+			"rules: [{when: [{key: 'request.headers[x-a]', values: ["+value+"]}]}]")
+	}
+	atZtunnel := func(client string) string {
+		return shopNamespaceYAML(ambientLabel) + serviceYAML("cart", "") + cartDeploymentYAML("") +
+			policyYAML("pods", cartSelector+", rules: [{from: [{source: {namespaces: ["+client+"]}}]}]")
+	}
+	old := allow(rule("web, jobs", "/cart"))
+	open := "{to: [{operation: {paths: [/cart]}}]}"
+	edit := func(after string) map[string]string { return editAndLog("/cart", old, after) }
+	const listed = "UNKNOWN -> UNKNOWN  GET /cart to Service/shop/cart\n" +
+		"        the decision depends on the client identity, in a different way than before"
+
+	runCommandCases(t, []commandCase{
+		{"a client is removed", edit(allow(rule("web", "/cart"))), compareWithOld, exitDenied, listed},
+		{"a client is added", edit(allow(rule("web, jobs, ops", "/cart"))), compareWithOld, exitDenied, listed},
+		{"a client is denied", edit(old + policyYAML("deny", denyJobs)), compareWithOld, exitDenied, listed},
+		{"a client is replaced at ztunnel", editAndSidecarLog(atZtunnel("web"), atZtunnel("jobs")), compareWithOld, exitDenied, listed},
+		{"a provider's header is replaced", editAndLog("/cart", byHeader("b"), byHeader("c")), compareWithOld, exitDenied, "in a different way"},
+		{
+			"a masked part is compared with another value",
+			editAndLog("/v/token=(redacted)", allow("{to: [{operation: {paths: [/v/token=a]}}]}"), allow("{to: [{operation: {paths: [/v/token=b]}}]}")),
+			compareWithOld, exitDenied, "has masked, in a different way",
+		},
+		{"a dry run is listed", edit(old + dryRunPolicy("deny", denyJobs)), compareWithOld, exitOK, listed},
+
+		{"no edit", edit(old), compareWithOld, exitOK, noDecisionsChanged},
+		{"the policy is renamed", edit(strings.Replace(old, "name: allow", "name: read", 1)), compareWithOld, exitOK, noDecisionsChanged},
+		{"the clients are reordered", edit(allow(rule("jobs, web", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
+		{"the rule gets another path", edit(allow(rule("web, jobs", "/cart, /new"))), compareWithOld, exitOK, noDecisionsChanged},
+		{"a rule for another path", edit(allow(rule("ops", "/new"), rule("web, jobs", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
+		{"a policy for another Service", edit(old + policyYAML("deny", strings.Replace(denyJobs, "name: cart", "name: web", 1))), compareWithOld, exitOK, noDecisionsChanged},
+		{"an audit", edit(old + policyYAML("log", strings.Replace(denyJobs, "DENY", "AUDIT", 1))), compareWithOld, exitOK, noDecisionsChanged},
+		{
+			"another rule allows every client",
+			editAndLog("/cart", allow(open, rule("web", "/cart"))+policyYAML("deny", denyJobs), allow(open)+policyYAML("deny", denyJobs)),
+			compareWithOld, exitOK, noDecisionsChanged,
+		},
+	})
+}
+
+func TestReplayComparesEveryWorkload(t *testing.T) {
+	mesh := shopNamespaceYAML("istio-injection: enabled") + serviceYAML("cart", "") + policyYAML("all", "rules: [{}]")
+	for _, version := range []string{"v1", "v2", "v3"} {
+		labels := "version: " + version
+		if version != "v1" {
+			labels += ", track: new"
+		}
+		mesh += strings.Replace(cartDeploymentYAML(labels), "name: cart", "name: cart-"+version, 1)
+	}
+	policy := func(label, spec string) string {
+		return policyYAML(strings.ReplaceAll(label, ": ", "-"), "selector: {matchLabels: {"+label+"}}"+spec)
+	}
+	const (
+		ask      = ", action: CUSTOM, provider: {name: opa}, rules: [{}]"
+		allowAll = ", rules: [{}]"
+	)
+	edit := func(before, after string) map[string]string { return editAndSidecarLog(mesh+before, mesh+after) }
+	askV2, denyV2 := policy("version: v2", ask), policy("version: v2", denyAllSpec)
+	unknownMode := serviceYAML("cart", "") + cartDeploymentYAML("") + policyYAML("get", cartSelector+", rules: [{to: [{operation: {methods: [GET]}}]}]")
+
+	runCommandCases(t, []commandCase{
+		{"a provider for the first", edit("", policy("version: v1", ask)), compareWithOld, exitDenied, `provider "opa" (on some of`},
+		{"a provider for the second", edit("", askV2), compareWithOld, exitDenied, `provider "opa" (on some of`},
+		{"a provider moves", edit(askV2, policy("version: v3", ask)), compareWithOld, exitDenied, "in a different way"},
+		{"a provider stays", edit(askV2, askV2+policy("version: v3", allowAll)), compareWithOld, exitOK, noDecisionsChanged},
+		{"a denial spreads", edit(denyV2, policy("track: new", denyAllSpec)), compareWithOld, exitDenied, "in a different way"},
+		{"a denial stays", edit(denyV2, denyV2+policy("version: v3", allowAll)), compareWithOld, exitOK, noDecisionsChanged},
+		{"the report names the provider", edit("", askV2), "replay -f new.yaml log", exitOK, `if extension provider "opa" allows it`},
+		{
+			"the report names the workloads", edit("", denyV2), "replay -f new.yaml log", exitDenied,
+			"whether the request goes to Workload shop/cart-v1, or the request goes to Workload shop/cart-v2",
+		},
+		{"the report names an unknown mode", editAndSidecarLog("", unknownMode), "replay -f new.yaml log", exitDenied, "data plane mode of the pods"},
+	})
+}
