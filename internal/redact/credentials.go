@@ -162,25 +162,48 @@ func isCredentialParameter(text, rest string, isInPath bool, tokenParams []strin
 	if !IsCredentialName(name) {
 		return false
 	}
-	mayBeOrdinary := isAmbiguousName(name) || strings.EqualFold(name, "key")
-	return !mayBeOrdinary || looksGenerated(before(rest, "&/;?=,"))
+	value := before(rest, "&/;?=,")
+	if strings.EqualFold(name, "key") { // more often a credential than region_key is
+		return !isLabelOrNumber(strings.Trim(value, `'")`))
+	}
+	return !isAmbiguousName(name) || looksGenerated(value)
 }
 
-// minGeneratedBytes is the length of the shortest word that [looksGenerated] accepts. A
-// time such as 20240105T120000Z is shorter.
-const minGeneratedBytes = 17
+// maxNumberDigits is the length of a Unix time in milliseconds.
+const maxNumberDigits = 13
 
-// looksGenerated reports whether value has a long word that mixes letters and digits, as
-// an API key does.
+// isLabelOrNumber reports whether value is short and has the form of a name such as
+// "team-a", or of a row's number.
+func isLabelOrNumber(value string) bool {
+	isNumber := len(value) <= maxNumberDigits && strings.Trim(value, "0123456789") == ""
+	return isNumber || (isLabel(value) && !hasSecretWord(strings.ToLower(value)))
+}
+
+// These are the lengths of the shortest words that [looksGenerated] accepts.
+const (
+	// minGeneratedBytes excludes a time such as 20240105T120000Z.
+	minGeneratedBytes = 17
+	// minMixedCaseBytes excludes a name such as Europe2024.
+	minMixedCaseBytes = 12
+)
+
+const uuidBytes = 36
+
+var uuidPattern = lazyregexp.New(`[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`)
+
+// looksGenerated reports whether value has a UUID or a long word that mixes letters and
+// digits, as an API key does.
 func looksGenerated(value string) bool {
 	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 	for word := range strings.FieldsFuncSeq(value, isSeparator) {
 		isMixed := strings.ContainsFunc(word, unicode.IsLetter) && strings.ContainsFunc(word, unicode.IsDigit)
-		if len(word) >= minGeneratedBytes && isMixed {
+		hasBothCases := strings.ContainsFunc(word, unicode.IsLower) && strings.ContainsFunc(word, unicode.IsUpper)
+		isLong := len(word) >= minGeneratedBytes || (len(word) >= minMixedCaseBytes && hasBothCases)
+		if isLong && isMixed {
 			return true
 		}
 	}
-	return false
+	return len(value) >= uuidBytes && uuidPattern().MatchString(value)
 }
 
 // maxDecodings limits the cost of a value that is encoded again and again. Each redirect

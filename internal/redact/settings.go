@@ -169,9 +169,12 @@ func isPlain(text string) bool {
 		return false
 	}
 	return !slices.ContainsFunc(strings.Fields(text), func(field string) bool {
-		isLabel := len(field) <= maxLabelBytes && labelPattern().MatchString(field)
 		address, query, _ := strings.Cut(field, "?")
 		isAddress := addressPattern().MatchString(address) && !strings.Contains(query, "?") && arePlainPairs(query, "&")
-		return !isLabel && !isAddress
+		return !isLabel(field) && !isAddress
 	})
+}
+
+func isLabel(text string) bool {
+	return len(text) <= maxLabelBytes && labelPattern().MatchString(text)
 }
