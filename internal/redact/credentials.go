@@ -164,18 +164,29 @@ func isCredentialParameter(text, rest string, isInPath bool, tokenParams []strin
 	}
 	value := before(rest, "&/;?=,")
 	if strings.EqualFold(name, "key") { // more often a credential than region_key is
-		return !isLabelOrNumber(strings.Trim(value, `'")`))
+		unquoted := strings.Trim(pathnorm.Decode(value), `'")`)
+		segment := before(rest[:min(len(rest), maxKeyBytes)], "&/;?")
+		return !isLabelOrNumber(unquoted) || looksGenerated(segment)
 	}
 	return !isAmbiguousName(name) || looksGenerated(value)
 }
 
-// maxNumberDigits is the length of a Unix time in milliseconds.
-const maxNumberDigits = 13
+const (
+	// maxKeyBytes limits the search for a credential after the start of a key's value,
+	// which keeps the cost of many keys in one segment linear.
+	maxKeyBytes = 128
+	// maxOrdinaryKeyBytes admits a date or a Unix time in milliseconds, but not a license
+	// key such as 1234-5678-9012-3456.
+	maxOrdinaryKeyBytes = 15
+)
 
 // isLabelOrNumber reports whether value is short and has the form of a name such as
 // "team-a", or of a row's number.
 func isLabelOrNumber(value string) bool {
-	isNumber := len(value) <= maxNumberDigits && strings.Trim(value, "0123456789") == ""
+	if len(value) > maxOrdinaryKeyBytes {
+		return false
+	}
+	isNumber := strings.Trim(value, "0123456789") == ""
 	return isNumber || (isLabel(value) && !hasSecretWord(strings.ToLower(value)))
 }
 
