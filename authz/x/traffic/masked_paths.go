@@ -44,7 +44,7 @@ func (r *Replayer) decideThrough(waypoint string, e *LogEntry) (ReplayResult, er
 	defer func(logged string) { e.Path = logged }(e.Path)
 	e.Path = withJWTPrefix(e.Path)
 	result, err := r.decideAsLogged(waypoint, e)
-	if err != nil || result.Decision == Unknown {
+	if err != nil {
 		return result, err
 	}
 	if r.masked == nil {
@@ -54,22 +54,21 @@ func (r *Replayer) decideThrough(waypoint string, e *LogEntry) (ReplayResult, er
 	if len(doubtful) == 0 && !r.masked.testsPathHeader {
 		return result, nil
 	}
-	opposite, err := r.assuming(doubtful, result.Decision == Denied).decideAsLogged(waypoint, e)
-	if err != nil || !opposite.differsFrom(&result) {
-		return result, err
+	if result.Decision != Unknown {
+		opposite, err := r.assuming(doubtful, result.Decision == Denied).decideAsLogged(waypoint, e)
+		if err != nil || !opposite.differsFrom(&result) {
+			return result, err
+		}
+		result = ReplayResult{
+			Decision:        Unknown,
+			Explain:         constantStringFunc("part of the path that the log has masked"),
+			basis:           result.basis,
+			withoutWaypoint: result.withoutWaypoint,
+		}
 	}
-	best := &result
-	if result.Decision == Denied {
-		best = &opposite
-	}
-	return ReplayResult{
-		Decision:        Unknown,
-		Explain:         constantStringFunc("part of the path that the log has masked"),
-		evaluation:      best.evaluation,
-		evaluator:       best.evaluator,
-		doubt:           describeSet(doubtful),
-		withoutWaypoint: result.withoutWaypoint,
-	}, nil
+	result.basis.isMasked = true
+	result.basis.doubtfulPaths = doubtful
+	return result, nil
 }
 
 // withJWTPrefix restores the start of the first masked part of path, if that was a JWT.

@@ -1,22 +1,27 @@
 package traffic
 
 import (
-	"fmt"
-	"maps"
+	"encoding/binary"
 	"slices"
-	"strings"
 
-	"google.golang.org/protobuf/proto"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
-	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
-// This file finds the open conditions of a logged request: those on attributes that the
-// log lacks, in the rules that the rest of the request matches. Two sets of policies with
-// the same open conditions decide the request alike, whatever those attributes were.
+// This file finds the open conditions of a logged request: those on unknown attributes, in
+// the rules that the rest of the request matches. Two sets of policies with the same open
+// conditions decide the request alike, whatever those attributes were. The reverse does
+// not hold, because a wildcard can make another value redundant.
+
+// openConditions summarizes the open conditions of a request at one proxy.
+type openConditions struct {
+	// digest is equal for equal conditions. It is empty if the proxy is certain to allow the
+	// request without a provider.
+	digest string
+	// alwaysAsks has a key for each provider that the proxy may ask.
+	alwaysAsks map[string]bool
+}
 
 // A ruleEffect is what a rule does to the requests that it matches.
 type ruleEffect struct {
@@ -24,188 +29,123 @@ type ruleEffect struct {
 	provider string
 }
 
-// openConditions holds, for each effect that a proxy may apply to a request, the
-// conditions of which one must hold. The list is empty if the effect is certain.
-type openConditions map[ruleEffect][]string
-
-// String returns a text that is equal for equal conditions.
-func (c openConditions) String() string {
-	var parts []string
-	for effect, conditions := range c {
-		// A rule that is certain to allow the request is the same as no ALLOW policy.
-		if effect.action != securityv1beta1.AuthorizationPolicy_ALLOW || len(conditions) > 0 {
-			parts = append(parts, effect.action.String()+" "+effect.provider+": "+strings.Join(conditions, " or "))
-		}
-	}
-	slices.Sort(parts)
-	return strings.Join(parts, "; ")
+func effectOf(spec *securityv1beta1.AuthorizationPolicy) ruleEffect {
+	return ruleEffect{spec.GetAction(), spec.GetProvider().GetName()}
 }
 
-// openConditionsAt returns the open conditions of the request that result evaluates.
-func (e *incompleteLogEvaluator) openConditionsAt(result *proxypath.ProxyResult) openConditions {
-	open := openConditions{}
-	for _, rule := range e.splitRulesAt(result) {
-		if rule.logged.matches(result.Request) {
-			open[rule.effect] = append(open[rule.effect], rule.openCondition(result.Request))
+// splitPolicies holds the rules that a proxy enforces.
+type splitPolicies struct {
+	groups []*ruleGroup
+	// paths holds the values that the rules compare with the path.
+	paths map[string]bool
+	// testsPathHeader is true if a rule compares the path together with its query.
+	testsPathHeader bool
+}
+
+// testsMaskedText reports whether a rule compares the masked part of a path. doubtful is
+// the result of [maskedPathChecker.doubtfulPatterns] for it.
+func (p *splitPolicies) testsMaskedText(doubtful []string) bool {
+	return p.testsPathHeader || slices.ContainsFunc(doubtful, func(value string) bool { return p.paths[value] })
+}
+
+type splitPoliciesKey struct {
+	rules   *proxypath.ProxyRules
+	doubted AttributeSet
+}
+
+type openConditionsKey struct {
+	policies *splitPolicies
+	matches  string // the results of its finders
+}
+
+// openConditionsAt returns the open conditions of the request that result evaluates. The
+// attributes in doubted count as unknown, even if the log has them.
+func (e *incompleteLogEvaluator) openConditionsAt(result *proxypath.ProxyResult, doubted AttributeSet) openConditions {
+	policies := e.splitPoliciesAt(result, doubted)
+	matches := make([][]int, len(policies.groups))
+	var encoded []byte
+	for i, group := range policies.groups {
+		matches[i] = group.finder.find(result.Request)
+		encoded = binary.AppendUvarint(encoded, uint64(len(matches[i])))
+		for _, index := range matches[i] {
+			encoded = binary.AppendUvarint(encoded, uint64(index))
 		}
 	}
-	for effect, conditions := range open {
-		open[effect] = alternatives(conditions)
+	key := openConditionsKey{policies, string(encoded)}
+	open, ok := e.conditionsCache[key]
+	if !ok {
+		open = policies.openConditions(matches)
+		if e.conditionsCache == nil || len(e.conditionsCache) >= maxCachedProxies {
+			e.conditionsCache = map[openConditionsKey]openConditions{}
+		}
+		e.conditionsCache[key] = open
 	}
 	return open
 }
 
-// alternatives returns the distinct conditions in order, or nil if one of them is empty,
-// and so always holds.
-func alternatives(conditions []string) []string {
-	if slices.Contains(conditions, "") {
-		return nil
+// openConditions returns the conditions for a request with the given results of p's finders.
+func (p *splitPolicies) openConditions(matches [][]int) openConditions {
+	byEffect := map[ruleEffect][]string{}
+	for i, group := range p.groups {
+		effect := effectOf(group.finder.policy.Spec)
+		byEffect[effect] = append(byEffect[effect], group.openConditions(matches[i])...)
 	}
-	slices.Sort(conditions)
-	return slices.Compact(conditions)
-}
-
-// A splitRule is a rule whose conditions on logged attributes are separated from the others.
-type splitRule struct {
-	effect   ruleEffect
-	logged   ruleTest
-	from, to []splitEntry
-	when     []string // the conditions on other attributes
-}
-
-// A splitEntry is one entry in the "from" or "to" list of a [splitRule].
-type splitEntry struct {
-	logged   ruleTest
-	unlogged string
-}
-
-// A ruleTest is a chain with a single rule. The zero value matches every request.
-type ruleTest struct{ chain *authz.Chain }
-
-func (t ruleTest) matches(request *authz.Request) bool {
-	if t.chain == nil {
-		return true
-	}
-	verdict := t.chain.Decide(request).IfProviderAllows()
-	return verdict.Policy != "" || verdict.Custom != nil
-}
-
-// openCondition returns what else must hold for r to match request, or "" if nothing must.
-func (r *splitRule) openCondition(request *authz.Request) string {
-	required := slices.Clone(r.when)
-	for _, entries := range [][]splitEntry{r.from, r.to} {
-		var conditions []string
-		for _, entry := range entries {
-			if entry.logged.matches(request) {
-				conditions = append(conditions, entry.unlogged)
-			}
+	open := openConditions{alwaysAsks: map[string]bool{}}
+	var parts []string
+	for effect, conditions := range byEffect {
+		isAllow := effect.action == securityv1beta1.AuthorizationPolicy_ALLOW
+		canMatch := len(conditions) > 0
+		alwaysMatches := slices.Contains(conditions, "")
+		if (isAllow && alwaysMatches) || (!isAllow && !canMatch) {
+			continue // the same as having no such policy
 		}
-		if conditions = alternatives(conditions); len(conditions) > 0 {
-			required = append(required, "("+strings.Join(conditions, " or ")+")")
+		if effect.action == securityv1beta1.AuthorizationPolicy_CUSTOM {
+			open.alwaysAsks[effect.provider] = alwaysMatches
 		}
+		parts = append(parts, digest(effect.action.String(), effect.provider, digest(simplifyAlternatives(conditions)...)))
 	}
-	return strings.Join(required, " and ")
+	open.digest = digest(sortedSet(parts)...)
+	return open
 }
 
-// splitRulesAt returns the rules of the proxy that produced result.
-func (e *incompleteLogEvaluator) splitRulesAt(result *proxypath.ProxyResult) []splitRule {
-	if rules, ok := e.splitRules[result.Rules]; ok {
-		return rules
+// splitPoliciesAt returns the policies of the proxy that produced result.
+func (e *incompleteLogEvaluator) splitPoliciesAt(result *proxypath.ProxyResult, doubted AttributeSet) *splitPolicies {
+	key := splitPoliciesKey{result.Rules, doubted}
+	if policies := e.policiesCache[key]; policies != nil {
+		return policies
 	}
-	var rules []splitRule
+	known := knownAttributes(result.Proxy, e.logged) &^ doubted
+	if result.Target.TCP {
+		known |= attributeNeverLogged // a connection has no headers or tokens
+	}
+	type groupKey struct {
+		effect    ruleEffect
+		namespace string
+	}
+	groups := map[groupKey]*ruleGroup{}
+	policies := &splitPolicies{paths: map[string]bool{}}
 	for _, policy := range e.permissive.Manifests.PoliciesFor(&result.Target.Target) {
-		if policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_AUDIT {
+		if !decidesRequests(policy, result.Target.Target, result.Request) {
 			continue
 		}
-		splitter := ruleSplitter{policy, result.Target.Target, knownAttributes(result.Proxy, e.logged)}
+		key := groupKey{effectOf(policy.Spec), policy.Namespace}
+		if groups[key] == nil {
+			groups[key] = &ruleGroup{known: known, finder: newRuleFinder(policy, result.Target.Target)}
+			policies.groups = append(policies.groups, groups[key])
+		}
 		for _, rule := range policy.Spec.GetRules() {
-			rules = append(rules, splitter.split(rule))
+			groups[key].add(rule)
+		}
+		for _, list := range pathListsOf(policy.Spec) {
+			for _, value := range list.values {
+				policies.paths[value] = true
+			}
+			policies.testsPathHeader = policies.testsPathHeader || list.isHeader
 		}
 	}
-	if e.splitRules == nil || len(e.splitRules) >= maxCachedProxies {
-		e.splitRules = map[*proxypath.ProxyRules][]splitRule{}
+	if e.policiesCache == nil || len(e.policiesCache) >= maxCachedProxies {
+		e.policiesCache = map[splitPoliciesKey]*splitPolicies{}
 	}
-	e.splitRules[result.Rules] = rules
-	return rules
-}
-
-// A ruleSplitter splits the rules of one policy for one proxy.
-type ruleSplitter struct {
-	policy istio.Policy
-	target istio.Target
-	known  AttributeSet
-}
-
-func (s *ruleSplitter) split(rule *securityv1beta1.Rule) splitRule {
-	out := splitRule{
-		effect: ruleEffect{s.policy.Spec.GetAction(), s.policy.Spec.GetProvider().GetName()},
-		logged: s.compileLogged(rule),
-	}
-	// The test of the whole rule covers an entry that has no alternative.
-	for _, from := range rule.GetFrom() {
-		entry := splitEntry{unlogged: s.describeUnlogged(listFieldsOfRuleSource(from.GetSource()))}
-		if len(rule.GetFrom()) > 1 {
-			entry.logged = s.compileLogged(&securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{from}})
-		}
-		out.from = append(out.from, entry)
-	}
-	for _, to := range rule.GetTo() {
-		entry := splitEntry{unlogged: s.describeUnlogged(fieldsOfRuleOperation(to.GetOperation()))}
-		if len(rule.GetTo()) > 1 {
-			entry.logged = s.compileLogged(&securityv1beta1.Rule{To: []*securityv1beta1.Rule_To{to}})
-		}
-		out.to = append(out.to, entry)
-	}
-	when := map[string]bool{}
-	for _, c := range rule.GetWhen() {
-		if s.known&attributeForConditionKey(c.GetKey()) == 0 {
-			when[fmt.Sprintf("%q in %s, not in %s", c.GetKey(), describeSet(c.GetValues()), describeSet(c.GetNotValues()))] = true
-		}
-	}
-	out.when = slices.Sorted(maps.Keys(when))
-	return out
-}
-
-// describeUnlogged returns a text that is equal for entries with the same conditions on
-// attributes that the log lacks. It is empty if there are none.
-func (s *ruleSplitter) describeUnlogged(fields []ruleFieldPointer) string {
-	var parts []string
-	for i, field := range fields {
-		if len(*field.values) > 0 && s.known&field.attributeToMatch == 0 {
-			parts = append(parts, fmt.Sprintf("field %d of %s is %s", i, field.attributeToMatch, describeSet(*field.values)))
-		}
-	}
-	return strings.Join(parts, " and ")
-}
-
-func describeSet(values []string) string {
-	return fmt.Sprintf("%q", slices.Compact(slices.Sorted(slices.Values(values))))
-}
-
-// compileLogged returns a test of the conditions of rule on logged attributes. It never
-// matches if the proxy does not enforce the policy.
-func (s *ruleSplitter) compileLogged(rule *securityv1beta1.Rule) ruleTest {
-	rule = proto.CloneOf(rule)
-	remover := unloggedConditionRemover{loggedAttributes: s.known, assumeMatch: true}
-	remover.removeFromRule(rule)
-
-	policy, spec := s.policy, s.policy.Spec
-	policy.Spec = &securityv1beta1.AuthorizationPolicy{
-		Selector:     spec.GetSelector(),
-		TargetRef:    spec.GetTargetRef(),
-		TargetRefs:   spec.GetTargetRefs(),
-		Action:       spec.GetAction(),
-		ActionDetail: spec.GetActionDetail(),
-		Rules:        []*securityv1beta1.Rule{rule},
-	}
-	// The whole policy has compiled, so a part of it does too. If not, it may match.
-	compiled, err := istio.Compile([]istio.Policy{policy}, s.target)
-	if err != nil {
-		return ruleTest{}
-	}
-	chain, err := compiled.Chain()
-	if err != nil {
-		return ruleTest{}
-	}
-	return ruleTest{&chain}
+	e.policiesCache[key] = policies
+	return policies
 }

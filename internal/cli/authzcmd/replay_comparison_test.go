@@ -8,6 +8,7 @@ import (
 const (
 	compareWithOld     = "replay -f new.yaml log --before old.yaml"
 	noDecisionsChanged = "no decisions changed"
+	rulesChanged       = "the rules that may apply to the request have changed"
 )
 
 // editAndLog returns two versions of the manifests, and a log of one request without its client.
@@ -46,24 +47,22 @@ func TestReplayComparesUndecidedRequests(t *testing.T) {
 	open := "{to: [{operation: {paths: [/cart]}}]}"
 	edit := func(after string) map[string]string { return editAndLog("/cart", old, after) }
 	const listed = "UNKNOWN -> UNKNOWN  GET /cart to Service/shop/cart\n" +
-		"        the decision depends on the client identity, in a different way than before"
+		"        the decision depends on the client identity, and the rules that may apply to the request have changed"
 
 	runCommandCases(t, []commandCase{
 		{"a client is removed", edit(allow(rule("web", "/cart"))), compareWithOld, exitDenied, listed},
 		{"a client is added", edit(allow(rule("web, jobs, ops", "/cart"))), compareWithOld, exitDenied, listed},
 		{"a client is denied", edit(old + policyYAML("deny", denyJobs)), compareWithOld, exitDenied, listed},
 		{"a client is replaced at ztunnel", editAndSidecarLog(atZtunnel("web"), atZtunnel("jobs")), compareWithOld, exitDenied, listed},
-		{"a provider's header is replaced", editAndLog("/cart", byHeader("b"), byHeader("c")), compareWithOld, exitDenied, "in a different way"},
-		{
-			"a masked part is compared with another value",
-			editAndLog("/v/token=(redacted)", allow("{to: [{operation: {paths: [/v/token=a]}}]}"), allow("{to: [{operation: {paths: [/v/token=b]}}]}")),
-			compareWithOld, exitDenied, "has masked, in a different way",
-		},
+		{"a provider's header is replaced", editAndLog("/cart", byHeader("b"), byHeader("c")), compareWithOld, exitDenied, rulesChanged},
 		{"a dry run is listed", edit(old + dryRunPolicy("deny", denyJobs)), compareWithOld, exitOK, listed},
 
 		{"no edit", edit(old), compareWithOld, exitOK, noDecisionsChanged},
 		{"the policy is renamed", edit(strings.Replace(old, "name: allow", "name: read", 1)), compareWithOld, exitOK, noDecisionsChanged},
 		{"the clients are reordered", edit(allow(rule("jobs, web", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
+		{"the rule is split", edit(allow(rule("jobs", "/cart"), rule("web", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
+		{"a client is allowed twice", edit(allow(rule("web, jobs", "/cart"), rule("web", "/cart, /new"))), compareWithOld, exitOK, noDecisionsChanged},
+		{"a header's name is respelled", editAndLog("/cart", byHeader("b"), strings.Replace(byHeader("b"), "x-a", "X-A", 1)), compareWithOld, exitOK, noDecisionsChanged},
 		{"the rule gets another path", edit(allow(rule("web, jobs", "/cart, /new"))), compareWithOld, exitOK, noDecisionsChanged},
 		{"a rule for another path", edit(allow(rule("ops", "/new"), rule("web, jobs", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
 		{"a policy for another Service", edit(old + policyYAML("deny", strings.Replace(denyJobs, "name: cart", "name: web", 1))), compareWithOld, exitOK, noDecisionsChanged},
@@ -73,6 +72,51 @@ func TestReplayComparesUndecidedRequests(t *testing.T) {
 			editAndLog("/cart", allow(open, rule("web", "/cart"))+policyYAML("deny", denyJobs), allow(open)+policyYAML("deny", denyJobs)),
 			compareWithOld, exitOK, noDecisionsChanged,
 		},
+	})
+}
+
+func TestReplayComparesRulesOnMaskedPaths(t *testing.T) {
+	onPath := func(action, path string) string {
+		return policyYAML("token", cartTargetRef+", action: "+action+", rules: [{to: [{operation: {paths: ['"+path+"']}}]}]")
+	}
+	edit := func(before, after string) map[string]string { return editAndLog("/v/token=(redacted)", before, after) }
+	allowA, denyA := onPath("ALLOW", "/v/token=a*"), onPath("DENY", "/v/token=a*")
+	byClient := policyYAML("web", cartTargetRef+", rules: [{from: [{source: {namespaces: [web]}}]}]")
+	forWeb := strings.NewReplacer("name: cart", "name: web", "name: token", "name: other").Replace(onPath("DENY", "/v/token=z*"))
+
+	runCommandCases(t, []commandCase{
+		{"another value", edit(allowA, onPath("ALLOW", "/v/token=b*")), compareWithOld, exitDenied, rulesChanged},
+		{"another action", edit(allowA, denyA), compareWithOld, exitDenied, rulesChanged},
+		{"beside an unknown client", edit(byClient, byClient+denyA), compareWithOld, exitDenied, rulesChanged},
+		{"no edit", edit(allowA, allowA), compareWithOld, exitOK, noDecisionsChanged},
+		{"another Service", edit(allowA, allowA+forWeb), compareWithOld, exitOK, noDecisionsChanged},
+	})
+}
+
+func TestReplayComparesWhatRulesDependOn(t *testing.T) {
+	allowSource := func(name, source string) string {
+		return policyYAML(name, gatewayClassTargetRef+", rules: [{from: [{source: {"+source+"}}]}]")
+	}
+	withAliases := func(aliases string) string {
+		return "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: istio, namespace: istio-system}, " +
+			"data: {mesh: '{trustDomain: cluster.local, trustDomainAliases: [" + aliases + "]}'}}\n" +
+			meshWithWaypoint(waypointWithImage(""), allowSource("istio-system/front", "principals: [old.td/ns/web/sa/front]"))
+	}
+	byAccount := func(account string) string {
+		return meshWithWaypoint(waypointWithImage(""), allowSource("istio-system/front", "serviceAccounts: ["+account+"]"))
+	}
+	inShop := meshWithWaypoint(waypointWithImage(""), policyYAML("front", cartTargetRef+", rules: [{from: [{source: {serviceAccounts: [front]}}]}]"))
+	denyPods := func(block string) string {
+		return shopNamespaceYAML("istio-injection: enabled") + serviceYAML("cart", "") + cartDeploymentYAML("") +
+			policyYAML("pods", cartSelector+", action: DENY, rules: [{when: [{key: destination.ip, values: ["+block+"]}]}]")
+	}
+
+	runCommandCases(t, []commandCase{
+		{"an alias is removed", editAndLog("/cart", withAliases("old.td"), withAliases("")), compareWithOld, exitDenied, rulesChanged},
+		{"an account's namespace changes", editAndLog("/cart", inShop, byAccount("front")), compareWithOld, exitDenied, rulesChanged},
+		{"an account's namespace is kept", editAndLog("/cart", inShop, byAccount("shop/front")), compareWithOld, exitOK, noDecisionsChanged},
+		{"the pod's address is unknown", editAndSidecarLog(denyPods("10.1.0.0/16"), denyPods("10.2.0.0/16")), compareWithOld, exitDenied, rulesChanged},
+		{"a rule on that address is kept", editAndSidecarLog(denyPods("10.1.0.0/16"), denyPods("10.1.0.0/16")), compareWithOld, exitOK, noDecisionsChanged},
 	})
 }
 
@@ -97,11 +141,12 @@ func TestReplayComparesEveryWorkload(t *testing.T) {
 	unknownMode := serviceYAML("cart", "") + cartDeploymentYAML("") + policyYAML("get", cartSelector+", rules: [{to: [{operation: {methods: [GET]}}]}]")
 
 	runCommandCases(t, []commandCase{
-		{"a provider for the first", edit("", policy("version: v1", ask)), compareWithOld, exitDenied, `provider "opa" (on some of`},
-		{"a provider for the second", edit("", askV2), compareWithOld, exitDenied, `provider "opa" (on some of`},
-		{"a provider moves", edit(askV2, policy("version: v3", ask)), compareWithOld, exitDenied, "in a different way"},
+		{"a provider for the first", edit("", policy("version: v1", ask)), compareWithOld, exitDenied, `provider "opa" (for some backends)`},
+		{"a provider for the second", edit("", askV2), compareWithOld, exitDenied, `provider "opa" (for some backends)`},
+		{"a provider moves", edit(askV2, policy("version: v3", ask)), compareWithOld, exitDenied, rulesChanged},
 		{"a provider stays", edit(askV2, askV2+policy("version: v3", allowAll)), compareWithOld, exitOK, noDecisionsChanged},
-		{"a denial spreads", edit(denyV2, policy("track: new", denyAllSpec)), compareWithOld, exitDenied, "in a different way"},
+		{"a workload is added", edit(askV2, askV2+strings.Replace(cartDeploymentYAML("version: v4"), "name: cart", "name: cart-v4", 1)), compareWithOld, exitOK, noDecisionsChanged},
+		{"a denial spreads", edit(denyV2, policy("track: new", denyAllSpec)), compareWithOld, exitDenied, rulesChanged},
 		{"a denial stays", edit(denyV2, denyV2+policy("version: v3", allowAll)), compareWithOld, exitOK, noDecisionsChanged},
 		{"the report names the provider", edit("", askV2), "replay -f new.yaml log", exitOK, `if extension provider "opa" allows it`},
 		{
