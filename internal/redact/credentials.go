@@ -162,23 +162,32 @@ func isCredentialParameter(text, rest string, isInPath bool, tokenParams []strin
 	if !IsCredentialName(name) {
 		return false
 	}
-	value := before(rest, "&/;?=,")
 	if strings.EqualFold(name, "key") { // more often a credential than region_key is
-		unquoted := strings.Trim(pathnorm.Decode(value), `'")`)
-		segment := before(rest[:min(len(rest), maxKeyBytes)], "&/;?")
-		return !isLabelOrNumber(unquoted) || looksGenerated(segment)
+		return !isOrdinaryKey(rest)
 	}
-	return !isAmbiguousName(name) || looksGenerated(value)
+	return !isAmbiguousName(name) || looksGenerated(pathnorm.Decode(before(rest, "&/;?=,")))
 }
 
 const (
-	// maxKeyBytes limits the search for a credential after the start of a key's value,
-	// which keeps the cost of many keys in one segment linear.
-	maxKeyBytes = 128
+	// maxKeyListBytes limits the search for the end of a list of keys, which keeps the
+	// cost of many keys in one segment linear.
+	maxKeyListBytes = 128
 	// maxOrdinaryKeyBytes admits a date or a Unix time in milliseconds, but not a license
 	// key such as 1234-5678-9012-3456.
 	maxOrdinaryKeyBytes = 15
 )
+
+// isOrdinaryKey reports whether rest, which follows "key=" in a path, starts with a value
+// that is no credential.
+func isOrdinaryKey(rest string) bool {
+	value := pathnorm.Decode(before(rest[:min(len(rest), maxKeyListBytes)], "&/;?"))
+	list, isList := strings.CutSuffix(value, ")") // as in Items(Key='north',Line=1)
+	if !isList {
+		return isLabelOrNumber(value)
+	}
+	first := strings.Trim(before(list, ","), `'"`)
+	return isLabelOrNumber(first) && !looksGenerated(list)
+}
 
 // isLabelOrNumber reports whether value is short and has the form of a name such as
 // "team-a", or of a row's number.
