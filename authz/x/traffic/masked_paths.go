@@ -54,11 +54,17 @@ func (r *Replayer) decideThrough(waypoint string, e *LogEntry) (ReplayResult, er
 	if len(doubtful) == 0 && !r.masked.testsPathHeader {
 		return result, nil
 	}
+	masked := &maskedBasis{doubtful: doubtful}
+	if masked.best, err = r.assuming(doubtful, true).decideAsLogged(waypoint, e); err != nil {
+		return result, err
+	}
+	if masked.worst, err = r.assuming(doubtful, false).decideAsLogged(waypoint, e); err != nil {
+		return result, err
+	}
+	if !masked.best.differsFrom(&masked.worst) {
+		return result, nil
+	}
 	if result.Decision != Unknown {
-		opposite, err := r.assuming(doubtful, result.Decision == Denied).decideAsLogged(waypoint, e)
-		if err != nil || !opposite.differsFrom(&result) {
-			return result, err
-		}
 		result = ReplayResult{
 			Decision:        Unknown,
 			Explain:         constantStringFunc("part of the path that the log has masked"),
@@ -66,9 +72,41 @@ func (r *Replayer) decideThrough(waypoint string, e *LogEntry) (ReplayResult, er
 			withoutWaypoint: result.withoutWaypoint,
 		}
 	}
-	result.basis.isMasked = true
-	result.basis.doubtfulPaths = doubtful
+	result.masked = masked
 	return result, nil
+}
+
+// A maskedBasis holds what a result that depends on masked text was decided from.
+type maskedBasis struct {
+	// best and worst are the results if that text is the most and the least favorable.
+	best, worst ReplayResult
+	doubtful    []string // see [maskedPathChecker.doubtfulPatterns]
+}
+
+// extremes returns the best and the worst result for any masked text.
+func (r *ReplayResult) extremes() (best, worst *ReplayResult) {
+	if r.masked == nil {
+		return r, r
+	}
+	return &r.masked.best, &r.masked.worst
+}
+
+// testsOfMaskedText describes, in order, what the proxies compare with masked text.
+func (r *ReplayResult) testsOfMaskedText() (tests []string) {
+	if r.masked == nil {
+		return nil
+	}
+	for _, result := range slices.Concat(r.basis.bestCase.Results...) {
+		if result.RejectReason != "" {
+			continue
+		}
+		policies := r.basis.evaluator.splitPoliciesAt(&result, r.basis.doubted)
+		tests = append(tests, policies.pathHeaderTests...)
+		for _, value := range r.masked.doubtful {
+			tests = append(tests, policies.pathTests[value]...)
+		}
+	}
+	return sortedSet(tests)
 }
 
 // withJWTPrefix restores the start of the first masked part of path, if that was a JWT.

@@ -2,7 +2,7 @@ package traffic
 
 import (
 	"encoding/binary"
-	"slices"
+	"fmt"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
@@ -19,7 +19,7 @@ type openConditions struct {
 	// digest is equal for equal conditions. It is empty if the proxy is certain to allow the
 	// request without a provider.
 	digest string
-	// alwaysAsks has a key for each provider that the proxy may ask.
+	// alwaysAsks says, for each provider that the proxy may ask, whether it is certain to.
 	alwaysAsks map[string]bool
 }
 
@@ -36,16 +36,23 @@ func effectOf(spec *securityv1beta1.AuthorizationPolicy) ruleEffect {
 // splitPolicies holds the rules that a proxy enforces.
 type splitPolicies struct {
 	groups []*ruleGroup
-	// paths holds the values that the rules compare with the path.
-	paths map[string]bool
-	// testsPathHeader is true if a rule compares the path together with its query.
-	testsPathHeader bool
+	// pathTests describes, for each value that is compared with the path, how it is used.
+	pathTests map[string][]string
+	// pathHeaderTests does the same for the header :path, which includes the query.
+	pathHeaderTests []string
 }
 
-// testsMaskedText reports whether a rule compares the masked part of a path. doubtful is
-// the result of [maskedPathChecker.doubtfulPatterns] for it.
-func (p *splitPolicies) testsMaskedText(doubtful []string) bool {
-	return p.testsPathHeader || slices.ContainsFunc(doubtful, func(value string) bool { return p.paths[value] })
+func (p *splitPolicies) addPathTests(spec *securityv1beta1.AuthorizationPolicy) {
+	for _, list := range pathListsOf(spec) {
+		for _, value := range list.values {
+			test := fmt.Sprintln(effectOf(spec), list.isNegated, list.isHeader, value)
+			if list.isHeader {
+				p.pathHeaderTests = append(p.pathHeaderTests, test)
+			} else {
+				p.pathTests[value] = append(p.pathTests[value], test)
+			}
+		}
+	}
 }
 
 type splitPoliciesKey struct {
@@ -85,7 +92,7 @@ func (e *incompleteLogEvaluator) openConditionsAt(result *proxypath.ProxyResult,
 
 // openConditions returns the conditions for a request with the given results of p's finders.
 func (p *splitPolicies) openConditions(matches [][]int) openConditions {
-	byEffect := map[ruleEffect][]string{}
+	byEffect := map[ruleEffect]alternatives{}
 	for i, group := range p.groups {
 		effect := effectOf(group.finder.policy.Spec)
 		byEffect[effect] = append(byEffect[effect], group.openConditions(matches[i])...)
@@ -95,16 +102,17 @@ func (p *splitPolicies) openConditions(matches [][]int) openConditions {
 	for effect, conditions := range byEffect {
 		isAllow := effect.action == securityv1beta1.AuthorizationPolicy_ALLOW
 		canMatch := len(conditions) > 0
-		alwaysMatches := slices.Contains(conditions, "")
-		if (isAllow && alwaysMatches) || (!isAllow && !canMatch) {
+		if (isAllow && conditions.alwaysHolds()) || (!isAllow && !canMatch) {
 			continue // the same as having no such policy
 		}
 		if effect.action == securityv1beta1.AuthorizationPolicy_CUSTOM {
-			open.alwaysAsks[effect.provider] = alwaysMatches
+			open.alwaysAsks[effect.provider] = conditions.alwaysHolds()
 		}
-		parts = append(parts, digest(effect.action.String(), effect.provider, digest(simplifyAlternatives(conditions)...)))
+		parts = append(parts, digest(effect.action.String(), effect.provider, conditions.collapse()))
 	}
-	open.digest = digest(sortedSet(parts)...)
+	if len(parts) > 0 {
+		open.digest = digest(sortedSet(parts)...)
+	}
 	return open
 }
 
@@ -123,25 +131,24 @@ func (e *incompleteLogEvaluator) splitPoliciesAt(result *proxypath.ProxyResult, 
 		namespace string
 	}
 	groups := map[groupKey]*ruleGroup{}
-	policies := &splitPolicies{paths: map[string]bool{}}
+	policies := &splitPolicies{pathTests: map[string][]string{}}
 	for _, policy := range e.permissive.Manifests.PoliciesFor(&result.Target.Target) {
 		if !decidesRequests(policy, result.Target.Target, result.Request) {
 			continue
 		}
-		key := groupKey{effectOf(policy.Spec), policy.Namespace}
-		if groups[key] == nil {
-			groups[key] = &ruleGroup{known: known, finder: newRuleFinder(policy, result.Target.Target)}
-			policies.groups = append(policies.groups, groups[key])
+		kind := groupKey{effectOf(policy.Spec), policy.Namespace}
+		if groups[kind] == nil {
+			groups[kind] = &ruleGroup{
+				known:        known,
+				seesWaypoint: result.WaypointIdentity != "",
+				finder:       newRuleFinder(policy, result.Target.Target),
+			}
+			policies.groups = append(policies.groups, groups[kind])
 		}
 		for _, rule := range policy.Spec.GetRules() {
-			groups[key].add(rule)
+			groups[kind].add(rule)
 		}
-		for _, list := range pathListsOf(policy.Spec) {
-			for _, value := range list.values {
-				policies.paths[value] = true
-			}
-			policies.testsPathHeader = policies.testsPathHeader || list.isHeader
-		}
+		policies.addPathTests(policy.Spec)
 	}
 	if e.policiesCache == nil || len(e.policiesCache) >= maxCachedProxies {
 		e.policiesCache = map[splitPoliciesKey]*splitPolicies{}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
 // This file compares two results for one log entry. Equal decisions do not show that
@@ -20,10 +21,29 @@ type decisionBasis struct {
 	bestCase  *proxypath.AuthzResultsByPath
 	// doubted holds the attributes whose values depend on a fact that the input lacks.
 	doubted AttributeSet
-	// isMasked is true if the decision may depend on masked text in the path. doubtfulPaths
-	// then has the values of paths in any policy that may match it or not.
-	isMasked      bool
-	doubtfulPaths []string
+	// evaluated is the input for bestCase. It is nil if the decision is final.
+	evaluated *evaluatedRequest
+}
+
+type evaluatedRequest struct {
+	options proxypath.Options
+	query   query.Query
+}
+
+// onGowaypoint returns b for the case that each waypoint that may run gowaypoint does.
+func (b *decisionBasis) onGowaypoint() *decisionBasis {
+	if b.evaluated == nil {
+		return b
+	}
+	q := b.evaluated.query
+	if q.Prediction == query.EnvoyUnlessShown {
+		q.Prediction = query.GowaypointUnlessShown
+	}
+	bestCase, err := b.evaluator.permissive.Evaluate(b.evaluated.options, &q)
+	if err != nil {
+		return b // the same policies have compiled before
+	}
+	return &decisionBasis{evaluator: b.evaluator, bestCase: bestCase, doubted: b.doubted}
 }
 
 // doubtedAttributes returns the attributes that depend on the facts of d, which may be nil.
@@ -37,8 +57,7 @@ func doubtedAttributes(d *proxypath.Doubt) (doubted AttributeSet) {
 	return doubted
 }
 
-// attributesByFact omits the waypoint's proxy. gowaypoint only denies more, so the best
-// case stands for both.
+// attributesByFact omits the waypoint's proxy; see [decisionBasis.onGowaypoint].
 var attributesByFact = map[proxypath.Fact]AttributeSet{
 	proxypath.Host:               Host,
 	proxypath.ClientAddress:      SourceIP | RemoteIP,
@@ -57,8 +76,17 @@ func (r *ReplayResult) differsFrom(other *ReplayResult) bool {
 		return true
 	case r.isFinal() && other.isFinal():
 		return false
+	case r.masked != nil || other.masked != nil:
+		best, worst := r.extremes()
+		otherBest, otherWorst := other.extremes()
+		hasSameTests := slices.Equal(r.testsOfMaskedText(), other.testsOfMaskedText())
+		return !hasSameTests || best.differsFrom(otherBest) || worst.differsFrom(otherWorst)
 	}
-	outcomes, otherOutcomes := r.basis.outcomes(), other.basis.outcomes()
+	return r.basis.differsFrom(&other.basis) || r.basis.onGowaypoint().differsFrom(other.basis.onGowaypoint())
+}
+
+func (b *decisionBasis) differsFrom(other *decisionBasis) bool {
+	outcomes, otherOutcomes := b.outcomes(), other.outcomes()
 	if !slices.Equal(sortedSet(outcomes), sortedSet(otherOutcomes)) {
 		return true
 	}
@@ -67,9 +95,9 @@ func (r *ReplayResult) differsFrom(other *ReplayResult) bool {
 	}
 	// An edit can regroup the pods, so paths have no counterparts. A workload that only
 	// one side has cannot have changed.
-	otherByPods := other.basis.groupByPods(otherOutcomes)
-	for pods, outcomes := range r.basis.groupByPods(outcomes) {
-		if others, ok := otherByPods[pods]; ok && !slices.Equal(sortedSet(outcomes), sortedSet(others)) {
+	otherByPods := other.groupByPods(otherOutcomes)
+	for pods, own := range b.groupByPods(outcomes) {
+		if others, ok := otherByPods[pods]; ok && !slices.Equal(sortedSet(own), sortedSet(others)) {
 			return true
 		}
 	}
@@ -95,17 +123,11 @@ func (b *decisionBasis) outcomes() (byPath []string) {
 func (b *decisionBasis) outcome(results []proxypath.ProxyResult) (text string) {
 	for i := range results {
 		result := &results[i]
-		if result.RejectReason != "" {
+		isDenied := !result.Verdict.Allowed && b.doubted == 0
+		if isDenied || result.RejectReason != "" {
 			return string(Denied)
 		}
-		doubted := b.doubted
-		if b.isMasked && b.evaluator.splitPoliciesAt(result, doubted).testsMaskedText(b.doubtfulPaths) {
-			doubted |= Path
-		}
-		if !result.Verdict.Allowed && doubted == 0 {
-			return string(Denied)
-		}
-		text += b.evaluator.openConditionsAt(result, doubted).digest
+		text += b.evaluator.openConditionsAt(result, b.doubted).digest
 	}
 	return text
 }
@@ -130,7 +152,7 @@ func (b *decisionBasis) groupByPods(outcomes []string) map[podsKey][]string {
 	return byPods
 }
 
-const changedRules = ", and the rules that may apply to the request have changed"
+const changedRules = "; the rules that may apply to the request have changed"
 
 // describeChange returns the results to report for a request whose results differ
 // although their decisions are equal. The decision of a provider is [Unknown].
@@ -140,8 +162,9 @@ func describeChange(before, after ReplayResult) (ReplayResult, ReplayResult) {
 		after.Explain = func() string { return explain() + changedRules }
 		return before, after
 	}
-	old, current := before.describeProviders(), after.describeProviders()
-	if old == current {
+	oldNames, currentNames := before.describeProviders(), after.describeProviders()
+	old, current := strings.Join(oldNames, " and the "), strings.Join(currentNames, " and the ")
+	if slices.Equal(sortedSet(oldNames), sortedSet(currentNames)) {
 		current += changedRules
 	} else if old != "" && current != "" {
 		current += "; before, it depended on the " + old
@@ -155,33 +178,32 @@ func describeChange(before, after ReplayResult) (ReplayResult, ReplayResult) {
 	return before, after
 }
 
-// describeProviders names the providers of r, or returns "" if it has none.
-func (r *ReplayResult) describeProviders() string {
-	var names []string
+// describeProviders names each provider of r, and says when it is asked.
+func (r *ReplayResult) describeProviders() (names []string) {
 	for _, provider := range r.providers {
 		names = append(names, "extension provider "+strconv.Quote(provider)+r.basis.describeWhenAsked(provider))
 	}
-	return strings.Join(names, " and the ")
+	return names
 }
 
 // describeWhenAsked returns the condition under which provider is asked, or "" if it always is.
-func (b *decisionBasis) describeWhenAsked(provider string) (condition string) {
+func (b *decisionBasis) describeWhenAsked(provider string) (text string) {
 	if b.bestCase == nil {
 		return ""
 	}
 	for _, results := range b.bestCase.Results {
 		mayAsk, alwaysAsks := false, false
 		for i := range results {
-			always, ok := b.evaluator.openConditionsAt(&results[i], b.doubted).alwaysAsks[provider]
+			isCertain, ok := b.evaluator.openConditionsAt(&results[i], b.doubted).alwaysAsks[provider]
 			mayAsk = mayAsk || ok
-			alwaysAsks = alwaysAsks || always
+			alwaysAsks = alwaysAsks || isCertain
 		}
 		if !mayAsk {
 			return " (for some backends)"
 		}
 		if !alwaysAsks {
-			condition = " (if a rule on an attribute that the log lacks matches)"
+			text = " (if a rule on an attribute that the log lacks matches)"
 		}
 	}
-	return condition
+	return text
 }

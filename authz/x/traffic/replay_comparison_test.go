@@ -78,7 +78,9 @@ func TestComparisonMissesNoChange(t *testing.T) {
 		edited[r.IntN(len(edited))] = randomRule(r)
 		before, after := replayerWithRules(t, rules), replayerWithRules(t, edited)
 
-		hasChanged := slices.ContainsFunc(complete, func(e *traffic.LogEntry) bool { return len(compare(before, after, e).Groups) > 0 })
+		hasChanged := slices.ContainsFunc(complete, func(e *traffic.LogEntry) bool {
+			return len(compare(before, after, e).Groups) > 0
+		})
 		report := compare(before, after, incomplete)
 		if hasChanged && len(report.Groups) == 0 {
 			t.Errorf("the edit from %q to %q changes a decision, but is not listed", rules, edited)

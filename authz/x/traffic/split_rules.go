@@ -1,7 +1,7 @@
 package traffic
 
 import (
-	"crypto/sha256"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,98 +10,73 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
-// This file separates the conditions of a rule that a log can decide from the others. The
-// others become texts, which are only compared. An empty text always holds.
+// This file separates the conditions of a rule that a log can decide from the others.
 
 // A ruleGroup holds the rules at a proxy that have the same effect and namespace.
 type ruleGroup struct {
-	known  AttributeSet
-	finder *ruleFinder // has the conditions on known attributes
-	rules  []splitRule
+	known AttributeSet
+	// seesWaypoint is true if the proxy's connections come from a waypoint.
+	seesWaypoint bool
+	finder       *ruleFinder // has the conditions on known attributes
+	rules        []splitRule
 }
 
 // A splitRule is a rule in a [ruleGroup].
 type splitRule struct {
 	knownPart int // an index in the group's finder
 	from, to  []splitEntry
-	when      []string // all must hold
+	when      alternatives
 }
 
 // A splitEntry is one entry in the "from" or "to" list of a [splitRule].
 type splitEntry struct {
-	knownPart    int
-	alternatives []string // one must hold
+	knownPart int
+	openPart  alternatives
 }
 
-// openConditions returns the conditions under which a rule of g matches a request, of which
-// one must hold. matches is the result of g.finder for the request.
-//
-// Each client of a rule gets a condition of its own, so it does not matter how the clients
-// are divided among rules.
-func (g *ruleGroup) openConditions(matches []int) (conditions []string) {
-	alternativesOf := func(entries []splitEntry) (all []string) {
+// openConditions returns the conditions under which a rule of g matches a request. matches
+// is the result of g.finder for the request.
+func (g *ruleGroup) openConditions(matches []int) (open alternatives) {
+	isMatch := func(knownPart int) bool {
+		_, found := slices.BinarySearch(matches, knownPart)
+		return found
+	}
+	anyOf := func(entries []splitEntry) (all alternatives) {
+		if len(entries) == 0 {
+			return alternatives{always}
+		}
 		for _, entry := range entries {
-			if _, ok := slices.BinarySearch(matches, entry.knownPart); ok {
-				all = append(all, entry.alternatives...)
+			if isMatch(entry.knownPart) {
+				all = append(all, entry.openPart...)
 			}
 		}
-		return simplifyAlternatives(all)
+		return all.simplify()
 	}
 	for _, rule := range g.rules {
-		if _, ok := slices.BinarySearch(matches, rule.knownPart); !ok {
-			continue
-		}
-		operations := digest(alternativesOf(rule.to)...)
-		rest := digest(append([]string{operations}, rule.when...)...)
-		for _, client := range alternativesOf(rule.from) {
-			conditions = append(conditions, digest(client, rest))
+		if isMatch(rule.knownPart) {
+			open = append(open, anyOf(rule.from).and(anyOf(rule.to)).and(rule.when)...)
 		}
 	}
-	return conditions
-}
-
-// simplifyAlternatives returns the distinct conditions in order. If they always hold, or if
-// there are none, it returns only the empty condition.
-func simplifyAlternatives(conditions []string) []string {
-	if len(conditions) == 0 || slices.Contains(conditions, "") {
-		return []string{""}
-	}
-	return sortedSet(conditions)
-}
-
-func sortedSet(values []string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(values)))
-}
-
-// digest returns a short text that stands for parts. It is empty if they all are.
-func digest(parts ...string) string {
-	if !slices.ContainsFunc(parts, func(part string) bool { return part != "" }) {
-		return ""
-	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q", parts))
-	return string(sum[:])
+	return open
 }
 
 func (g *ruleGroup) add(rule *securityv1beta1.Rule) {
-	split := splitRule{knownPart: g.addKnownPart(rule)}
+	split := splitRule{knownPart: g.addKnownPart(rule), when: g.openPartOfWhen(rule.GetWhen())}
+	// The only entry of a list matches whenever its rule does, which saves a search.
 	for _, from := range rule.GetFrom() {
-		split.from = append(split.from, splitEntry{
-			knownPart:    g.addKnownPart(&securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{from}}),
-			alternatives: g.describeEntry(listFieldsOfRuleSource(from.GetSource())),
-		})
+		entry := splitEntry{split.knownPart, g.openPartOfEntry(listFieldsOfRuleSource(from.GetSource()))}
+		if len(rule.GetFrom()) > 1 {
+			entry.knownPart = g.addKnownPart(&securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{from}})
+		}
+		split.from = append(split.from, entry)
 	}
 	for _, to := range rule.GetTo() {
-		split.to = append(split.to, splitEntry{
-			knownPart:    g.addKnownPart(&securityv1beta1.Rule{To: []*securityv1beta1.Rule_To{to}}),
-			alternatives: g.describeEntry(fieldsOfRuleOperation(to.GetOperation())),
-		})
-	}
-	for _, condition := range rule.GetWhen() {
-		if g.known&attributeForConditionKey(condition.GetKey()) == 0 {
-			split.when = append(split.when, g.describeCondition(condition))
+		entry := splitEntry{split.knownPart, g.openPartOfEntry(fieldsOfRuleOperation(to.GetOperation()))}
+		if len(rule.GetTo()) > 1 {
+			entry.knownPart = g.addKnownPart(&securityv1beta1.Rule{To: []*securityv1beta1.Rule_To{to}})
 		}
+		split.to = append(split.to, entry)
 	}
-	split.when = sortedSet(split.when)
 	g.rules = append(g.rules, split)
 }
 
@@ -112,54 +87,63 @@ func (g *ruleGroup) addKnownPart(rule *securityv1beta1.Rule) int {
 	return g.finder.add(rule)
 }
 
-// describeEntry returns the alternatives of an entry with the given fields: one for each
-// value of the first that is neither known nor negated.
-func (g *ruleGroup) describeEntry(fields []ruleFieldPointer) (alternatives []string) {
-	var others []string
+func (g *ruleGroup) openPartOfEntry(fields []ruleFieldPointer) alternatives {
+	open := alternatives{always}
 	for _, field := range fields {
-		if len(*field.values) == 0 || g.known&field.attributeToMatch != 0 {
-			continue
-		}
-		values := g.describeValues(field.name, *field.values)
-		if alternatives == nil && !strings.HasPrefix(field.name, "not") {
-			alternatives = values
-		} else {
-			others = append(others, digest(values...))
+		if g.known&field.attributeToMatch == 0 {
+			open = open.and(g.testOfValues(field.name, *field.values, strings.HasPrefix(field.name, "not")))
 		}
 	}
-	rest := digest(others...)
-	if alternatives == nil {
-		return []string{rest}
-	}
-	for i, value := range alternatives {
-		alternatives[i] = digest(value, rest)
-	}
-	return alternatives
+	return open
 }
 
-func (g *ruleGroup) describeCondition(c *securityv1beta1.Condition) string {
-	key := c.GetKey()
-	if strings.HasPrefix(key, "request.headers[") {
-		key = strings.ToLower(key)
+func (g *ruleGroup) openPartOfWhen(when []*securityv1beta1.Condition) alternatives {
+	keyOf := func(c *securityv1beta1.Condition) string {
+		if strings.HasPrefix(c.GetKey(), "request.headers[") {
+			return strings.ToLower(c.GetKey())
+		}
+		return c.GetKey()
 	}
-	return digest(
-		digest(g.describeValues(key, c.GetValues())...),
-		digest(g.describeValues(key, c.GetNotValues())...))
+	byKey := func(a, b *securityv1beta1.Condition) int { return cmp.Compare(keyOf(a), keyOf(b)) }
+
+	open := alternatives{always}
+	for _, c := range slices.SortedStableFunc(slices.Values(when), byKey) {
+		if g.known&attributeForConditionKey(c.GetKey()) == 0 {
+			open = open.and(g.testOfValues(keyOf(c), c.GetValues(), false))
+			open = open.and(g.testOfValues(keyOf(c), c.GetNotValues(), true))
+		}
+	}
+	return open
 }
 
-// describeValues returns, in order, a text for each value of the field or condition with the
-// given name. The text includes what else the value's meaning depends on.
-func (g *ruleGroup) describeValues(name string, values []string) (texts []string) {
-	for _, value := range values {
-		switch name {
-		case "principals", "notPrincipals", "source.principal", "trustDomains", "notTrustDomains", "source.trustDomain":
-			value += fmt.Sprint(" in ", sortedSet(g.finder.target.TrustDomains))
-		case "serviceAccounts", "notServiceAccounts", "source.serviceAccount":
-			if !strings.Contains(value, "/") {
-				value = g.finder.policy.Namespace + "/" + value
-			}
-		}
-		texts = append(texts, name+": "+value)
+// testOfValues returns the test that the field or key with the given name makes.
+func (g *ruleGroup) testOfValues(name string, values []string, isNegated bool) alternatives {
+	if len(values) == 0 {
+		return alternatives{always}
 	}
-	return sortedSet(texts)
+	var listed alternatives
+	for _, value := range sortedSet(values) {
+		listed = append(listed, digest(name, g.qualify(name, value)))
+	}
+	if isNegated {
+		return alternatives{digest("not", listed.collapse())}
+	}
+	return listed
+}
+
+// qualify adds to a value of the named field or key what else its meaning depends on.
+func (g *ruleGroup) qualify(name, value string) string {
+	switch name {
+	case "principals", "notPrincipals", "source.principal", "trustDomains", "notTrustDomains", "source.trustDomain":
+		return fmt.Sprint(value, " in ", sortedSet(g.finder.target.TrustDomains))
+	case "serviceAccounts", "notServiceAccounts", "source.serviceAccount":
+		if !strings.Contains(value, "/") {
+			return g.finder.policy.Namespace + "/" + value
+		}
+	case "ipBlocks", "notIpBlocks", "source.ip":
+		if g.seesWaypoint {
+			return value + " of the waypoint"
+		}
+	}
+	return value
 }

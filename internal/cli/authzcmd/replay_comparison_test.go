@@ -43,11 +43,14 @@ func TestReplayComparesUndecidedRequests(t *testing.T) {
 		return shopNamespaceYAML(ambientLabel) + serviceYAML("cart", "") + cartDeploymentYAML("") +
 			policyYAML("pods", cartSelector+", rules: [{from: [{source: {namespaces: ["+client+"]}}]}]")
 	}
+	byGroups := func(groups string) string {
+		return "{when: [{key: 'request.auth.claims[groups]', values: [" + groups + "]}]}"
+	}
 	old := allow(rule("web, jobs", "/cart"))
 	open := "{to: [{operation: {paths: [/cart]}}]}"
 	edit := func(after string) map[string]string { return editAndLog("/cart", old, after) }
 	const listed = "UNKNOWN -> UNKNOWN  GET /cart to Service/shop/cart\n" +
-		"        the decision depends on the client identity, and the rules that may apply to the request have changed"
+		"        the decision depends on the client identity; the rules that may apply to the request have changed"
 
 	runCommandCases(t, []commandCase{
 		{"a client is removed", edit(allow(rule("web", "/cart"))), compareWithOld, exitDenied, listed},
@@ -55,12 +58,18 @@ func TestReplayComparesUndecidedRequests(t *testing.T) {
 		{"a client is denied", edit(old + policyYAML("deny", denyJobs)), compareWithOld, exitDenied, listed},
 		{"a client is replaced at ztunnel", editAndSidecarLog(atZtunnel("web"), atZtunnel("jobs")), compareWithOld, exitDenied, listed},
 		{"a provider's header is replaced", editAndLog("/cart", byHeader("b"), byHeader("c")), compareWithOld, exitDenied, rulesChanged},
+		{
+			"only gowaypoint would deny a client",
+			editAndLog("/cart/", allow(rule("web", "/cart/")), allow(rule("web", "/cart/"))+policyYAML("deny", denyJobs)),
+			compareWithOld, exitDenied, rulesChanged,
+		},
 		{"a dry run is listed", edit(old + dryRunPolicy("deny", denyJobs)), compareWithOld, exitOK, listed},
 
 		{"no edit", edit(old), compareWithOld, exitOK, noDecisionsChanged},
 		{"the policy is renamed", edit(strings.Replace(old, "name: allow", "name: read", 1)), compareWithOld, exitOK, noDecisionsChanged},
 		{"the clients are reordered", edit(allow(rule("jobs, web", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
 		{"the rule is split", edit(allow(rule("jobs", "/cart"), rule("web", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
+		{"a claim's values are split", editAndLog("/cart", allow(byGroups("a, b")), allow(byGroups("b"), byGroups("a"))), compareWithOld, exitOK, noDecisionsChanged},
 		{"a client is allowed twice", edit(allow(rule("web, jobs", "/cart"), rule("web", "/cart, /new"))), compareWithOld, exitOK, noDecisionsChanged},
 		{"a header's name is respelled", editAndLog("/cart", byHeader("b"), strings.Replace(byHeader("b"), "x-a", "X-A", 1)), compareWithOld, exitOK, noDecisionsChanged},
 		{"the rule gets another path", edit(allow(rule("web, jobs", "/cart, /new"))), compareWithOld, exitOK, noDecisionsChanged},
@@ -89,6 +98,7 @@ func TestReplayComparesRulesOnMaskedPaths(t *testing.T) {
 		{"another action", edit(allowA, denyA), compareWithOld, exitDenied, rulesChanged},
 		{"beside an unknown client", edit(byClient, byClient+denyA), compareWithOld, exitDenied, rulesChanged},
 		{"no edit", edit(allowA, allowA), compareWithOld, exitOK, noDecisionsChanged},
+		{"another path", edit(allowA, allowA+strings.Replace(onPath("DENY", "/internal"), "name: token", "name: other", 1)), compareWithOld, exitOK, noDecisionsChanged},
 		{"another Service", edit(allowA, allowA+forWeb), compareWithOld, exitOK, noDecisionsChanged},
 	})
 }
@@ -106,6 +116,9 @@ func TestReplayComparesWhatRulesDependOn(t *testing.T) {
 		return meshWithWaypoint(waypointWithImage(""), allowSource("istio-system/front", "serviceAccounts: ["+account+"]"))
 	}
 	inShop := meshWithWaypoint(waypointWithImage(""), policyYAML("front", cartTargetRef+", rules: [{from: [{source: {serviceAccounts: [front]}}]}]"))
+	denyBlock := func(target string) string {
+		return meshWithWaypoint(waypointWithImage(""), policyYAML("block", target+", action: DENY, rules: [{from: [{source: {ipBlocks: [10.0.1.0/24]}}]}]"))
+	}
 	denyPods := func(block string) string {
 		return shopNamespaceYAML("istio-injection: enabled") + serviceYAML("cart", "") + cartDeploymentYAML("") +
 			policyYAML("pods", cartSelector+", action: DENY, rules: [{when: [{key: destination.ip, values: ["+block+"]}]}]")
@@ -115,6 +128,7 @@ func TestReplayComparesWhatRulesDependOn(t *testing.T) {
 		{"an alias is removed", editAndLog("/cart", withAliases("old.td"), withAliases("")), compareWithOld, exitDenied, rulesChanged},
 		{"an account's namespace changes", editAndLog("/cart", inShop, byAccount("front")), compareWithOld, exitDenied, rulesChanged},
 		{"an account's namespace is kept", editAndLog("/cart", inShop, byAccount("shop/front")), compareWithOld, exitOK, noDecisionsChanged},
+		{"a rule on addresses moves", editAndLog("/cart", denyBlock(cartSelector), denyBlock(cartTargetRef)), compareWithOld, exitDenied, rulesChanged},
 		{"the pod's address is unknown", editAndSidecarLog(denyPods("10.1.0.0/16"), denyPods("10.2.0.0/16")), compareWithOld, exitDenied, rulesChanged},
 		{"a rule on that address is kept", editAndSidecarLog(denyPods("10.1.0.0/16"), denyPods("10.1.0.0/16")), compareWithOld, exitOK, noDecisionsChanged},
 	})
