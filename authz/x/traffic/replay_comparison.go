@@ -30,15 +30,23 @@ type evaluatedRequest struct {
 	query   query.Query
 }
 
+// assumesEnvoy reports whether b takes a waypoint for Envoy that may run gowaypoint.
+func (b *decisionBasis) assumesEnvoy() bool {
+	if b.evaluated == nil {
+		return false
+	}
+	return slices.ContainsFunc(slices.Concat(b.bestCase.Results...), func(r proxypath.ProxyResult) bool {
+		return r.MayRunGowaypoint() && r.Request != nil && !r.Request.CheckReadings
+	})
+}
+
 // onGowaypoint returns b for the case that each waypoint that may run gowaypoint does.
 func (b *decisionBasis) onGowaypoint() *decisionBasis {
-	if b.evaluated == nil {
+	if !b.assumesEnvoy() {
 		return b
 	}
 	q := b.evaluated.query
-	if q.Prediction == query.EnvoyUnlessShown {
-		q.Prediction = query.GowaypointUnlessShown
-	}
+	q.Prediction = query.GowaypointUnlessShown
 	bestCase, err := b.evaluator.permissive.Evaluate(b.evaluated.options, &q)
 	if err != nil {
 		return b // the same policies have compiled before
@@ -82,7 +90,11 @@ func (r *ReplayResult) differsFrom(other *ReplayResult) bool {
 		hasSameTests := slices.Equal(r.testsOfMaskedText(), other.testsOfMaskedText())
 		return !hasSameTests || best.differsFrom(otherBest) || worst.differsFrom(otherWorst)
 	}
-	return r.basis.differsFrom(&other.basis) || r.basis.onGowaypoint().differsFrom(other.basis.onGowaypoint())
+	if r.basis.differsFrom(&other.basis) {
+		return true
+	}
+	isProxyUnknown := r.basis.assumesEnvoy() || other.basis.assumesEnvoy()
+	return isProxyUnknown && r.basis.onGowaypoint().differsFrom(other.basis.onGowaypoint())
 }
 
 func (b *decisionBasis) differsFrom(other *decisionBasis) bool {

@@ -49,34 +49,49 @@ func (f *ruleFinder) add(rule *securityv1beta1.Rule) int {
 
 // find returns the indexes of the rules that match request, in ascending order.
 func (f *ruleFinder) find(request *authz.Request) []int {
-	return f.appendMatches(nil, request, ruleRange{0, len(f.rules)})
+	if len(f.rules) == 0 {
+		return nil
+	}
+	return f.appendMatches(nil, request, ruleRange{0, len(f.rules)}, noRule)
 }
 
-func (f *ruleFinder) appendMatches(indexes []int, request *authz.Request, r ruleRange) []int {
-	if r.start == r.end || !f.mayMatch(request, r) {
-		return indexes
+const noRule = -1
+
+// appendMatches appends the indexes in r. named is the rule that the decision for an
+// enclosing range has named. A range with that rule needs no decision of its own.
+func (f *ruleFinder) appendMatches(indexes []int, request *authz.Request, r ruleRange, named int) []int {
+	isSingle := r.end == r.start+1
+	hasNamed := r.start <= named && named < r.end
+	if isSingle || !hasNamed {
+		var ok bool
+		if named, ok = f.findOne(request, r); !ok {
+			return indexes
+		}
 	}
-	if r.end == r.start+1 {
+	if isSingle {
 		return append(indexes, r.start)
 	}
 	middle := (r.start + r.end) / 2
-	indexes = f.appendMatches(indexes, request, ruleRange{r.start, middle})
-	return f.appendMatches(indexes, request, ruleRange{middle, r.end})
+	indexes = f.appendMatches(indexes, request, ruleRange{r.start, middle}, named)
+	return f.appendMatches(indexes, request, ruleRange{middle, r.end}, named)
 }
 
-// mayMatch reports whether a rule in r matches request. It returns true if the rules do not
-// compile, as when there are more than one policy may have.
-func (f *ruleFinder) mayMatch(request *authz.Request, r ruleRange) bool {
+// findOne returns the index of a rule in r that matches request, or false if none does. It
+// returns noRule and true if the rules do not compile, because any of them may then match.
+func (f *ruleFinder) findOne(request *authz.Request, r ruleRange) (index int, ok bool) {
 	compiled, ok := f.chains[r]
 	if !ok {
 		compiled.chain, compiled.err = f.compile(f.rules[r.start:r.end])
 		f.chains[r] = compiled
 	}
 	if compiled.err != nil {
-		return true
+		return noRule, true
 	}
 	verdict := compiled.chain.Decide(request).IfProviderAllows()
-	return verdict.Policy != "" || verdict.Custom != nil
+	if verdict.Custom != nil {
+		return r.start + verdict.Custom.Source.Rule, true
+	}
+	return r.start + verdict.Source.Rule, verdict.Policy != ""
 }
 
 func (f *ruleFinder) compile(rules []*securityv1beta1.Rule) (authz.Chain, error) {
