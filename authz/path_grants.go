@@ -10,18 +10,18 @@ import (
 // several segments. A rule that spells such text is meant for it, though. The methods in
 // this file tell the two apart, for a test that matches the path as it was sent.
 
-// spellsSeparators reports whether t still matches reading if both lose their parameters
-// and have their slashes decoded. sent is the path as it was sent.
-func (t pathTest) spellsSeparators(sent, reading string) bool {
+// spellsSeparators reports whether t still matches reading if flatten changes both as a
+// backend does. sent is the path as it was sent.
+func (t pathTest) spellsSeparators(sent, reading string, flatten func(string) string) bool {
 	if t.pattern == nil {
-		return t.template.matchesFlattened(reading)
+		return t.template.matchesFlattened(reading, flatten)
 	}
 	flat := *t.pattern
 	if flat.matchOp >= opRegex { // its syntax cannot be flattened
-		return namesSeparatorsOf(flat.textToMatch, sent)
+		return namesSeparatorsOf(flat.textToMatch, sent, flatten)
 	}
 	path, query, hasQuery := strings.Cut(flat.textToMatch, "?")
-	flat.textToMatch = pathnorm.Flatten(path)
+	flat.textToMatch = flatten(path)
 	if flat.textToMatch == path {
 		return false
 	}
@@ -31,18 +31,18 @@ func (t pathTest) spellsSeparators(sent, reading string) bool {
 	if hasQuery {
 		flat.textToMatch += "?" + query
 	}
-	return flat.Match(pathnorm.Flatten(reading) + t.query)
+	return flat.Match(flatten(reading) + t.query)
 }
 
 // matchesFlattened is like [pathTest.spellsSeparators] for a template.
-func (t *Template) matchesFlattened(reading string) bool {
-	if text := pathnorm.Flatten(t.text); text != t.text {
+func (t *Template) matchesFlattened(reading string, flatten func(string) string) bool {
+	if text := flatten(t.text); text != t.text {
 		flat, err := ParseTemplate(text)
 		if err != nil {
 			return false
 		}
 		t = &flat
-		reading = pathnorm.Flatten(reading)
+		reading = flatten(reading)
 	}
 	// Istio defines {**} as zero or more segments, but it matches zero only between two
 	// slashes, which a reading has merged. RabbitMQ's /queues/%2F/orders is an example.
@@ -54,13 +54,13 @@ func (t *Template) matchesFlattened(reading string) bool {
 }
 
 // namesSeparatorsOf reports whether a regular expression has a semicolon if path has
-// one, and an escaped slash if path has one.
-func namesSeparatorsOf(expr, path string) bool {
+// one, and an escaped slash if path has one that flatten decodes.
+func namesSeparatorsOf(expr, path string, flatten func(string) string) bool {
 	if strings.Contains(path, ";") && !strings.Contains(expr, ";") {
 		return false
 	}
-	hasEscapedSlash := strings.Contains(path, "%2F") || strings.Contains(path, "%2f")
-	return !hasEscapedSlash || strings.Contains(expr, "%2")
+	decodesSlash := pathnorm.HasEscapedSlash(path) && flatten("%2F") == "/"
+	return !decodesSlash || strings.Contains(expr, "%2")
 }
 
 // spellsByteAt reports whether the result of t does not depend on a wildcard for one

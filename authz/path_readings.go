@@ -45,9 +45,17 @@ type pathReading struct {
 }
 
 // mustBeAllowed reports whether it is not enough that no rule denies r. Few backends
-// serve the other readings, and ordinary requests have them.
-func (r pathReading) mustBeAllowed() bool {
-	return r.Climbs || r.DropsParameters || r.DecodesSlashes || r.splitsSegment || r.isUnknown
+// serve the other readings, and ordinary requests have them. keepsSlashes is
+// [Request].KeepEscapedSlashes.
+func (r pathReading) mustBeAllowed(keepsSlashes bool) bool {
+	switch {
+	case r.Climbs, r.isUnknown:
+		return true
+	case r.DecodesSlashes:
+		// If r also drops parameters or splits a segment, another reading does only that.
+		return !keepsSlashes
+	}
+	return r.DropsParameters || r.splitsSegment
 }
 
 // pathReadings holds the readings of a path, other than the path itself.
@@ -191,7 +199,7 @@ func (s readingSource) appendRewritten(list []pathReading) (_ []pathReading, ok 
 		}
 		if below, ok := strings.CutPrefix(r.Path, newDirectory); ok {
 			ordinary := pathReading{Reading: r.Reading, cause: CauseRewrite}
-			ordinary.splitsSegment = splits && (r.Path == rewritten || r.mustBeAllowed())
+			ordinary.splitsSegment = splits && (r.Path == rewritten || r.mustBeAllowed(false))
 			ordinary.Path = oldDirectory + below
 			if !slices.ContainsFunc(list, func(known pathReading) bool { return known.Reading == ordinary.Reading }) {
 				list = append(list, ordinary)

@@ -83,7 +83,12 @@ func (e *requestEvaluator) needsOtherGrant() bool {
 		return false
 	}
 	p.loadReadings(e)
-	return p.readings != nil && slices.ContainsFunc(p.readings.list, pathReading.mustBeAllowed)
+	return p.readings != nil && slices.ContainsFunc(p.readings.list, e.mustAllow)
+}
+
+// mustAllow reports whether the reading r needs a grant of its own.
+func (e *requestEvaluator) mustAllow(r pathReading) bool {
+	return r.mustBeAllowed(e.request.KeepEscapedSlashes)
 }
 
 // matchPathReadings completes the test t of the path in mode m. matchesSent is its
@@ -123,7 +128,7 @@ func (e *requestEvaluator) grantsReading(t pathTest, matchesSent bool) bool {
 	switch {
 	case r.isUnknown:
 		return false
-	case matchesSent && !r.mustBeAllowed():
+	case matchesSent && !e.mustAllow(r.pathReading):
 		return true
 	case t.matches(r.Path), r.untrimmed != "" && t.matches(r.untrimmed):
 		return true
@@ -143,7 +148,11 @@ func (e *requestEvaluator) spellsDifference(t pathTest) bool {
 	case r.splitsSegment:
 		return t.spellsByteAt(len(e.request.Rewrite.Prefix))
 	}
-	return t.spellsSeparators(e.normalizedPath.path, cmp.Or(r.untrimmed, r.Path))
+	sent, reading := e.normalizedPath.path, cmp.Or(r.untrimmed, r.Path)
+	if e.request.KeepEscapedSlashes && t.spellsSeparators(sent, reading, pathnorm.FlattenKeepingSlashes) {
+		return true
+	}
+	return t.spellsSeparators(sent, reading, pathnorm.Flatten)
 }
 
 // restrictsReading reports whether the test t, which restricts access, matches e.reading.
@@ -239,7 +248,7 @@ func (e *requestEvaluator) appendPathReadings(paths []pathReading, onlyGrants bo
 		paths = append(paths, p.readings.list...)
 	}
 	if onlyGrants {
-		paths = slices.DeleteFunc(paths, func(path pathReading) bool { return !path.mustBeAllowed() })
+		paths = slices.DeleteFunc(paths, func(path pathReading) bool { return !e.mustAllow(path) })
 	}
 	return appendTrimmed(paths)
 }

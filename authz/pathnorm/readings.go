@@ -117,12 +117,22 @@ func decodedReadings(path string) (all []Reading) {
 
 // Flatten returns text, which is a path or a part of one, without its parameters, and
 // with its dots and slashes decoded and its slashes merged.
-func Flatten(text string) string {
-	text = decodeOnly(StripParameters(text), "./")
+func Flatten(text string) string { return flatten(text, "./") }
+
+// FlattenKeepingSlashes is like [Flatten], but keeps escaped slashes.
+func FlattenKeepingSlashes(text string) string { return flatten(text, ".") }
+
+func flatten(text, decoded string) string {
+	text = decodeOnly(StripParameters(text), decoded)
 	if strings.Contains(text, "//") {
 		return withSingleSlashes(text)
 	}
 	return text
+}
+
+// HasEscapedSlash reports whether text contains "%2F" or "%2f".
+func HasEscapedSlash(text string) bool {
+	return strings.Contains(text, "%2F") || strings.Contains(text, "%2f")
 }
 
 func mayHaveReadings(path string) bool {

@@ -29,6 +29,7 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	x.Conn.PeerURISAN = filtertest.Principal
 	x.Conn.ServerName = "shop.example"
 	x.IgnorePathParameters = true
+	x.KeepEscapedSlashes = true
 	x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
 	x.Record.DownstreamRemote = netip.MustParseAddrPort("192.0.2.1:0")
 	x.ForwardedByNonGateway = true
