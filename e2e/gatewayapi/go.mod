@@ -1,10 +1,17 @@
 module github.com/gowaypoint/gowaypoint/e2e/gatewayapi
 
-go 1.27.0
+go 1.27.1
 
 replace (
 	github.com/gowaypoint/gowaypoint => ../..
 	github.com/gowaypoint/gowaypoint/e2e => ..
+)
+
+// These repeat e2e/go.mod, which gives the reason.
+replace (
+	github.com/openshift/api => github.com/openshift/api v0.0.0-20260501191448-a49973eaef53
+	istio.io/api => istio.io/api v1.32.2
+	istio.io/client-go => istio.io/client-go v1.32.1
 )
 
 require (
@@ -17,8 +24,8 @@ require (
 	github.com/prometheus/prometheus v0.316.0
 	google.golang.org/grpc v1.86.0
 	google.golang.org/protobuf v1.36.12
-	istio.io/api v1.32.2
-	istio.io/istio v0.0.0-20261107013529-19cc19624069
+	istio.io/api v1.32.3-0.20270106193202-b76090441202
+	istio.io/istio v1.32.3
 	k8s.io/apiextensions-apiserver v0.37.3
 	k8s.io/apimachinery v0.37.3
 	k8s.io/client-go v0.37.3
@@ -141,7 +148,7 @@ require (
 	github.com/prometheus/procfs v0.23.0 // indirect
 	github.com/prometheus/sigv4 v0.5.0 // indirect
 	github.com/quic-go/qpack v0.6.0 // indirect
-	github.com/quic-go/quic-go v0.64.1 // indirect
+	github.com/quic-go/quic-go v0.67.0 // indirect
 	github.com/russross/blackfriday/v2 v2.1.0 // indirect
 	github.com/shopspring/decimal v1.4.0 // indirect
 	github.com/sirupsen/logrus v1.10.2 // indirect
@@ -157,7 +164,7 @@ require (
 	go.opentelemetry.io/contrib/instrumentation/net/http/httptrace/otelhttptrace v0.72.0 // indirect
 	go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp v0.73.0 // indirect
 	go.opentelemetry.io/otel v1.48.0 // indirect
-	go.opentelemetry.io/otel/exporters/prometheus v0.69.0 // indirect
+	go.opentelemetry.io/otel/exporters/prometheus v0.70.0 // indirect
 	go.opentelemetry.io/otel/log v1.48.0 // indirect
 	go.opentelemetry.io/otel/metric v1.48.0 // indirect
 	go.opentelemetry.io/otel/sdk v1.48.0 // indirect

@@ -42,10 +42,9 @@ go mod download istio.io/istio sigs.k8s.io/gateway-api
 # Set the version of istiod and istioctl. The default, "unknown", would hide bugs
 # in how versions are displayed.
 source=$(go list -m -f '{{.Dir}}' istio.io/istio)
-revision=$(go list -m -f '{{.Version}}' istio.io/istio)
-revision=${revision##*-}
+tag=$(go list -m -f '{{.Version}}' istio.io/istio)
 version=istio.io/istio/pkg/version
-stamp="-X $version.buildVersion=$(<"$source/VERSION")-alpha.$revision -X $version.buildGitRevision=$revision -X $version.buildStatus=Clean"
+stamp="-X $version.buildVersion=${tag#v} -X $version.buildGitRevision=$tag -X $version.buildStatus=Clean"
 
 # build MODULE FOLDER PACKAGE NAME builds one command unless it is cached. The
 # rename keeps an interrupted build from leaving a partial binary.

@@ -1,10 +1,17 @@
 module github.com/gowaypoint/gowaypoint/e2e/bench/authz
 
-go 1.27.0
+go 1.27.1
 
 replace (
 	github.com/gowaypoint/gowaypoint => ../../..
 	github.com/gowaypoint/gowaypoint/e2e => ../..
+)
+
+// These repeat e2e/go.mod, which gives the reason.
+replace (
+	github.com/openshift/api => github.com/openshift/api v0.0.0-20260501191448-a49973eaef53
+	istio.io/api => istio.io/api v1.32.2
+	istio.io/client-go => istio.io/client-go v1.32.1
 )
 
 require (
@@ -57,5 +64,5 @@ require (
 	google.golang.org/genproto/googleapis/api v0.0.0-20261221170044-6871568f69e5 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20261221170044-6871568f69e5 // indirect
 	google.golang.org/grpc v1.86.0 // indirect
-	istio.io/api v1.32.2 // indirect
+	istio.io/api v1.32.3-0.20270106193202-b76090441202 // indirect
 )
