@@ -14,6 +14,10 @@ import (
 type PrefixRewrite struct {
 	Prefix      string // the start of [Request].Path that the route removes
 	Replacement string // what the backend gets in its place
+	// Climbs is for a route that does more than replace a prefix, and sets neither of the
+	// other fields. It means that a backend may find a ".." in the rewritten path, so that
+	// the path that it serves is unknown.
+	Climbs bool
 }
 
 // A ReadingCache keeps the readings of the path that was evaluated last, so that
@@ -102,7 +106,7 @@ func (p *normalizedRequestPath) loadReadings(e *requestEvaluator) {
 	}
 	p.spelling = pathnorm.SpellingOf(source.sent)
 	p.comparable = p.path
-	mayHaveReadings := p.spelling == pathnorm.Complex || source.splitsSegment()
+	mayHaveReadings := p.spelling == pathnorm.Complex || source.splitsSegment() || r.Rewrite.Climbs
 	if !mayHaveReadings || !e.checksReadings() {
 		return
 	}
@@ -181,6 +185,9 @@ func (s readingSource) splitsSegment() bool {
 // a rewrite of /app to /, /appadmin becomes /app/admin. There is no such path if a ".."
 // leaves the replacement.
 func (s readingSource) appendRewritten(list []pathReading) (_ []pathReading, ok bool) {
+	if s.rewrite.Climbs {
+		return unknownReading(CauseRewrite), false
+	}
 	splits := s.splitsSegment()
 	rest, ok := strings.CutPrefix(s.sent, s.rewrite.Prefix)
 	if !ok || (!splits && len(list) == 0) {

@@ -137,12 +137,23 @@ func TestRewriteAvoidsNoRule(t *testing.T) {
 		{Allow, "/user_42", "/user_42", "/user_", "/users/", allowed},
 	} {
 		r := readingRequest("cart", c.path)
-		r.Rewrite = PrefixRewrite{c.prefix, c.replacedBy}
+		r.Rewrite = PrefixRewrite{Prefix: c.prefix, Replacement: c.replacedBy}
 		want := &Reading{Path: c.want, Cause: CauseRewrite}
 		if c.want == allowed {
 			want = nil
 		}
 		checkReading(t, c.action, pathClauses(c.values), r, want)
+		checkReading(t, Allow, []Clause{Always{}}, r, nil)
+	}
+}
+
+func TestClimbingRewriteMakesPathUnknown(t *testing.T) {
+	unknown := &Reading{Cause: CauseRewrite}
+	for _, path := range []string{"/t/a/..%2Fadmin", "/t/a../admin"} {
+		r := readingRequest("cart", path)
+		r.Rewrite = PrefixRewrite{Climbs: true}
+		checkReading(t, Allow, pathClauses("/t/*"), r, unknown)
+		checkReading(t, Deny, pathClauses("/metrics"), r, unknown)
 		checkReading(t, Allow, []Clause{Always{}}, r, nil)
 	}
 }

@@ -1,10 +1,11 @@
 package filter
 
+import "github.com/gowaypoint/gowaypoint/authz"
+
 // A PrefixRewriter is a route, which may replace the start of a request's path.
 type PrefixRewriter interface {
-	// PrefixRewrite returns the start of path that the route removes, and the text that
-	// replaces it. Both are empty if the route rewrites no prefix.
-	PrefixRewrite(path string) (prefix, replacement string)
+	// PrefixRewrite returns the change that the route makes to path, as policies need it.
+	PrefixRewrite(path string) authz.PrefixRewrite
 }
 
 // forwardedRouteKey owns the private data that [Exchange.SetForwardedRoute] stores.
@@ -18,7 +19,7 @@ func (x *Exchange) SetForwardedRoute(r PrefixRewriter) {
 
 // PrefixRewrite returns the result of [PrefixRewriter] for the request's route and path.
 // It routes the request if it has not been routed yet.
-func (x *Exchange) PrefixRewrite() (prefix, replacement string) {
+func (x *Exchange) PrefixRewrite() authz.PrefixRewrite {
 	var route any
 	if x.Callbacks != nil {
 		route, _ = x.Route()
@@ -28,5 +29,5 @@ func (x *Exchange) PrefixRewrite() (prefix, replacement string) {
 	if r, ok := route.(PrefixRewriter); ok {
 		return r.PrefixRewrite(x.Request.Path)
 	}
-	return "", ""
+	return authz.PrefixRewrite{}
 }

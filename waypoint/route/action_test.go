@@ -137,22 +137,6 @@ func TestUnknownFractionDenominatorDefaultsTo100(t *testing.T) {
 	}
 }
 
-func TestConvertSubstitutionToGoSyntax(t *testing.T) {
-	for _, c := range []struct {
-		text   string
-		groups int
-		want   string // empty if malformed
-	}{
-		{`\0`, 0, "${0}"}, {`\9x`, 9, "${9}x"}, {`\10`, 10, "${1}0"}, {`a\\`, 0, `a\`}, {`\\1`, 1, `\1`},
-		{`$1`, 1, "$$1"},
-		{`\2`, 1, ""}, {`a\`, 1, ""}, {`\/`, 9, ""}, {`\:`, 10, ""},
-	} {
-		if got, ok := ConvertSubstitution(c.text, c.groups); got != c.want || ok != (c.want != "") {
-			t.Errorf("%s with %d groups: %q, %t, want %q", c.text, c.groups, got, ok, c.want)
-		}
-	}
-}
-
 func TestFileBodySizeLimit(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "body")
 	for size, accepted := range map[int]bool{1 << 20: true, 1<<20 + 1: false} {

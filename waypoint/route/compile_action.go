@@ -160,7 +160,7 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 	if err != nil {
 		return nil, wrapFieldError("pattern", err)
 	}
-	s, ok := ConvertSubstitution(m.GetSubstitution(), re.NumSubexp())
+	s, ok := xdsmatch.ConvertSubstitution(m.GetSubstitution(), re.NumSubexp())
 	if !ok {
 		// Envoy accepts this configuration, and RE2 then replaces nothing.
 		c.warnIgnoredField(path+".substitution",
@@ -168,32 +168,8 @@ func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSu
 				m.GetSubstitution(), configwarning.RewriteSkipped))
 		s = "${0}"
 	}
-	prefixOnly := xdsmatch.ParsePrefixRegex(m.GetPattern().GetRegex(), m.GetSubstitution())
-	return &RegexRewrite{Pattern: re, Substitution: s, prefixOnly: prefixOnly}, nil
-}
-
-// ConvertSubstitution converts the RE2 substitution string s, which writes a
-// group as \1, to Go's syntax, ${1}. groups is the number of groups in the
-// pattern. It returns false if s is malformed or refers to a missing group.
-func ConvertSubstitution(s string, groups int) (string, bool) {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		switch {
-		case s[i] == '$':
-			b.WriteString("$$")
-		case s[i] != '\\':
-			b.WriteByte(s[i])
-		case i+1 < len(s) && s[i+1] == '\\':
-			i++
-			b.WriteByte('\\')
-		case i+1 < len(s) && s[i+1] >= '0' && int(s[i+1]-'0') <= min(groups, 9):
-			i++
-			b.WriteString("${" + s[i:i+1] + "}")
-		default:
-			return "", false
-		}
-	}
-	return b.String(), true
+	forPolicies := xdsmatch.ParseRegexRewrite(m.GetPattern().GetRegex(), m.GetSubstitution())
+	return &RegexRewrite{Pattern: re, Substitution: s, forPolicies: forPolicies}, nil
 }
 
 // compileTimeouts compiles the idle timeout, maximum stream duration and gRPC

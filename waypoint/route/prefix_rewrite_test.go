@@ -6,6 +6,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -22,8 +23,9 @@ func TestPrefixRewriteDescribesWhatIsForwarded(t *testing.T) {
 		text := `{"match": {` + c.match + `}, "route": {"cluster": "c", "prefix_rewrite": "` + c.rewrite + `"}}`
 		testutil.NoError(t, protojson.Unmarshal([]byte(text), &config))
 		r := testutil.Must(newCompiler(Options{}).compileRoute(&config, "", nil, nil))
-		if prefix, replacement := r.PrefixRewrite(c.path); prefix != c.prefix || replacement != c.replacement {
-			t.Errorf("%s: PrefixRewrite(%q) = %q, %q; want %q, %q", text, c.path, prefix, replacement, c.prefix, c.replacement)
+		want := authz.PrefixRewrite{Prefix: c.prefix, Replacement: c.replacement}
+		if got := r.PrefixRewrite(c.path); got != want {
+			t.Errorf("%s: PrefixRewrite(%q) = %+v, want %+v", text, c.path, got, want)
 		}
 	}
 }

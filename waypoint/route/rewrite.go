@@ -130,20 +130,19 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 }
 
 // PrefixRewrite implements [filter.PrefixRewriter]. r may be nil.
-func (r *Route) PrefixRewrite(path string) (prefix, replacement string) {
+func (r *Route) PrefixRewrite(path string) authz.PrefixRewrite {
 	if r == nil || r.Forward == nil {
-		return "", ""
+		return authz.PrefixRewrite{}
 	}
-	var change authz.PrefixRewrite
 	switch f := r.Forward; {
 	case f.RegexRewrite != nil:
-		change = f.RegexRewrite.prefixOnly.Rewrite(path)
+		return f.RegexRewrite.forPolicies.Rewrite(path)
 	case f.PrefixRewrite != "":
 		if matched, ok := f.pathMatchToRewrite.matchedPrefixLen(path); ok {
-			change = xdsmatch.NewPrefixRewrite(path[:matched], f.PrefixRewrite, path[matched:])
+			return xdsmatch.NewPrefixRewrite(path[:matched], f.PrefixRewrite, path[matched:])
 		}
 	}
-	return change.Prefix, change.Replacement
+	return authz.PrefixRewrite{}
 }
 
 // applyPathRewrite returns path after a prefix_rewrite or regex_rewrite. It

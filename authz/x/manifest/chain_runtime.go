@@ -31,7 +31,7 @@ type chainRoute struct {
 	isExact, isSegments bool
 	// At most one of replacement and regex is set.
 	replacement string
-	regex       *xdsmatch.PrefixRegex
+	regex       *xdsmatch.RegexRewrite
 }
 
 func (r chainRoute) rewritesPrefix() bool { return r.replacement != "" || r.regex != nil }
@@ -53,7 +53,7 @@ func readChainRoutes(config *documentNode) (all []chainRoute) {
 				isExact:     exact != "",
 				isSegments:  segments != "",
 				replacement: action.protoString("prefix_rewrite"),
-				regex:       readPrefixRegex(action.memberByProtoName("regex_rewrite")),
+				regex:       readRegexRewrite(action.memberByProtoName("regex_rewrite")),
 			})
 		}
 	}
@@ -63,12 +63,12 @@ func readChainRoutes(config *documentNode) (all []chainRoute) {
 	return all
 }
 
-// readPrefixRegex returns the regex_rewrite n, or nil unless it only replaces a prefix.
-func readPrefixRegex(n *documentNode) *xdsmatch.PrefixRegex {
+// readRegexRewrite returns the regex_rewrite n, or nil if it is absent or invalid.
+func readRegexRewrite(n *documentNode) *xdsmatch.RegexRewrite {
 	if n == nil {
 		return nil
 	}
-	return xdsmatch.ParsePrefixRegex(n.memberValue("pattern").protoString("regex"), n.protoString("substitution"))
+	return xdsmatch.ParseRegexRewrite(n.memberValue("pattern").protoString("regex"), n.protoString("substitution"))
 }
 
 // prefixRewrite returns the change that the first matching route of c makes to path.

@@ -57,7 +57,7 @@ func (r *Rule) compile() (err error) {
 		}
 	}
 	if w.Regex != "" {
-		r.prefixRegex = xdsmatch.ParsePrefixRegex(w.Regex, w.Substitution)
+		r.regexRewrite = xdsmatch.ParseRegexRewrite(w.Regex, w.Substitution)
 		w.Substitution = backreference.ReplaceAllString(strings.ReplaceAll(w.Substitution, "$", "$$"), "$${$1}")
 		w.compiled, err = regexp.Compile(w.Regex)
 	}

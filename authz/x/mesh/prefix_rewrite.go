@@ -23,12 +23,11 @@ func PrefixRewriteOf(routes []*Route, q query.Query, path string) authz.PrefixRe
 	return authz.PrefixRewrite{}
 }
 
-// PrefixRewrite returns the change that r makes to the start of path, which it matches. That
-// is the zero value unless r only replaces a prefix.
+// PrefixRewrite returns the change that r makes to path, which it matches, as policies need it.
 func (r *Rule) PrefixRewrite(path string) authz.PrefixRewrite {
 	w := &r.Rewrite
 	if w.compiled != nil {
-		return r.prefixRegex.Rewrite(path)
+		return r.regexRewrite.Rewrite(path)
 	}
 	if w.Path != "" || w.Prefix == "" {
 		return authz.PrefixRewrite{}

@@ -63,7 +63,7 @@ type Rule struct {
 	Mirrors []Backend
 	Rewrite Rewrite
 
-	prefixRegex *xdsmatch.PrefixRegex // nil unless Rewrite.Regex only replaces a prefix
+	regexRewrite *xdsmatch.RegexRewrite // nil without a valid Rewrite.Regex
 }
 
 // A Backend is a destination of a [Rule].

@@ -1,7 +1,7 @@
 // Package xdsmatch compiles Envoy's string matchers. Policies, routes,
 // certificate checks and access log filters share it, so that a matcher means
 // the same in all of them. Each caller adds its own validation. The package also
-// describes a route's prefix rewrite, for the proxy and for the policy tools.
+// describes a route's path rewrite, for the proxy and for the policy tools.
 //
 // The API of this package may change in any release.
 package xdsmatch

@@ -30,8 +30,8 @@ import (
 
 	configv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_to_metadata/v3"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 )
@@ -128,7 +128,7 @@ func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, erro
 			return nil, err
 		}
 		var ok bool
-		e.substitution, ok = route.ConvertSubstitution(rewrite.GetSubstitution(), e.rewritePattern.NumSubexp())
+		e.substitution, ok = xdsmatch.ConvertSubstitution(rewrite.GetSubstitution(), e.rewritePattern.NumSubexp())
 		if !ok {
 			e.rewritePattern = nil // Envoy accepts it but replaces nothing
 		}

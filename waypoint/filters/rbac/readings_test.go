@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -33,7 +34,9 @@ func TestDenialNamesReading(t *testing.T) {
 // A prefixRemover is a route that rewrites a prefix to "/".
 type prefixRemover string
 
-func (p prefixRemover) PrefixRewrite(string) (prefix, replacement string) { return string(p), "/" }
+func (p prefixRemover) PrefixRewrite(string) authz.PrefixRewrite {
+	return authz.PrefixRewrite{Prefix: string(p), Replacement: "/"}
+}
 
 func TestDenialNamesCauseAndRemedy(t *testing.T) {
 	allow := func(permission, principal string) string {

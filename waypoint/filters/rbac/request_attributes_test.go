@@ -6,13 +6,16 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
 // A prefixRemover is a route that rewrites a prefix to "/".
 type prefixRemover string
 
-func (p prefixRemover) PrefixRewrite(string) (prefix, replacement string) { return string(p), "/" }
+func (p prefixRemover) PrefixRewrite(string) authz.PrefixRewrite {
+	return authz.PrefixRewrite{Prefix: string(p), Replacement: "/"}
+}
 
 // TestEveryAuthzRequestFieldIsPopulated verifies that a request with all
 // attributes fills every field of authz.Request, so that policies can match on
