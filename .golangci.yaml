@@ -62,6 +62,7 @@ linters:
           allow:
             - github.com/gowaypoint/gowaypoint/authz
             - github.com/gowaypoint/gowaypoint/internal/findingid
+            - github.com/gowaypoint/gowaypoint/internal/httpsyntax
             - github.com/gowaypoint/gowaypoint/internal/istioname
             - github.com/gowaypoint/gowaypoint/internal/lazyregexp
             - github.com/gowaypoint/gowaypoint/internal/plural
@@ -71,7 +72,7 @@ linters:
             - pkg: github.com/gowaypoint/gowaypoint
               desc: authz is a library and must not import the proxy
         policy: # all of authz except the server guards and the tests, which run servers
-          files: ["${base-path}/authz/**", "!${base-path}/authz/{httpauthz,grpcauthz,authztest}/**", "!$test"]
+          files: ["${base-path}/authz/**", "!${base-path}/authz/{httpauthz,grpcauthz,authztest,internal/guard}/**", "!$test"]
           list-mode: lax
           deny:
             - pkg: google.golang.org/grpc
@@ -130,6 +131,7 @@ linters:
             - github.com/gowaypoint/gowaypoint/authz/x/decompile$
             - github.com/gowaypoint/gowaypoint/authz/x/dryrun$
             - github.com/gowaypoint/gowaypoint/authz/x/jwtrule$
+            - github.com/gowaypoint/gowaypoint/authz/x/jwtverify
             - github.com/gowaypoint/gowaypoint/authz/x/query$
             - github.com/gowaypoint/gowaypoint/authz/x/reasontext$
             - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch$

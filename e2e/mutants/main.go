@@ -38,7 +38,7 @@ import (
 // packages to mutate.
 var packageGroups = map[string][]string{
 	"authorization": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filters/rbac",
-		"waypoint/filters/jwtauthn", "waypoint/filters/extauthz",
+		"waypoint/filters/jwtauthn", "authz/x/jwtverify", "authz/x/jwtrule", "waypoint/filters/extauthz",
 		"waypoint/identity"},
 	"datapath": {
 		"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/wire/h1", "waypoint/wire/h2", "waypoint/wire/hbone",

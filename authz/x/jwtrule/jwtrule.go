@@ -1,6 +1,7 @@
 // Package jwtrule holds the rules of Envoy's JWT filter that do not involve
-// keys: where a token is read from, and which audiences and times are accepted.
-// The proxy and the offline tools share them.
+// keys: where a token is read from, which audiences and times are accepted, and
+// how claims reach headers and policies. The proxy, the policy library and the
+// offline tools share them. Package jwtverify has the rest of the filter.
 //
 // The API of this package may change in any release.
 package jwtrule

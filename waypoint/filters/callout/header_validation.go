@@ -5,6 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
@@ -15,14 +16,7 @@ import (
 // delimits the message or applies only to the connection. A service must not
 // set such a header, because a wrong value could make two requests look like
 // one.
-func IsFramingHeader(name string) bool {
-	switch name {
-	case "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade",
-		"te", "trailer":
-		return true
-	}
-	return false
-}
+func IsFramingHeader(name string) bool { return httpsyntax.IsFramingHeader(name) }
 
 // IsValidHeader reports whether name and value can be sent as one header line.
 // The name must be an HTTP token other than "host", which excludes

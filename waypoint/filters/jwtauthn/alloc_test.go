@@ -16,7 +16,7 @@ func TestCachedTokensDoNotAllocate(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t, w.providerJSON(t, `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
-	for _, lines := range [][]string{nil, {bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe"}`))}} {
+	for _, lines := range [][]string{nil, {bearerHeader(w.Sign(t, "RS256", `{"iss":"me","sub":"joe"}`))}} {
 		x := New("GET", "/", lines...)
 		sent := &message.Head{}
 		sent.CopyFrom(x.Request)
@@ -35,7 +35,7 @@ func TestCachedTokensDoNotAllocate(t *testing.T) {
 func BenchmarkCachedToken(b *testing.B) {
 	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(b, w.providerJSON(b, ""), "")
-	x := New("GET", "/", bearerHeader(w.sign(b, "RS256", `{"iss":"me","sub":"joe"}`)))
+	x := New("GET", "/", bearerHeader(w.Sign(b, "RS256", `{"iss":"me","sub":"joe"}`)))
 	sent := &message.Head{}
 	sent.CopyFrom(x.Request)
 	b.ReportAllocs()
@@ -43,5 +43,19 @@ func BenchmarkCachedToken(b *testing.B) {
 		x.Request.CopyFrom(sent)
 		x.Metadata.Reset()
 		f.Request(x)
+	}
+}
+
+// BenchmarkUncachedToken measures the parser and the signature, with a token that
+// fails the last check.
+func BenchmarkUncachedToken(b *testing.B) {
+	w := newJWTFilterFixture(nil)
+	f := w.buildFilter(b, w.providerJSON(b, ""), "")
+	token := w.Sign(b, "RS256", `{"iss":"me","sub":"joe"}`)
+	x := New("GET", "/", bearerHeader(token[:len(token)-4]+"AAAA"))
+	b.ReportAllocs()
+	for b.Loop() {
+		f.Request(x)
+		x.TakeReply()
 	}
 }

@@ -2,10 +2,8 @@
 // uses for RequestAuthentication.
 //
 // The request's route, or else the first rule that matches the request,
-// determines which providers' tokens are required. A token must be in one of
-// its provider's locations and be signed by one of the provider's keys. It must
-// also have the provider's issuer and audience, and be valid at the time of the
-// request. A request that does not meet the requirement gets status 401, or 403
+// determines which providers' tokens are required. Package jwtverify verifies
+// them. A request that does not meet the requirement gets status 401, or 403
 // if the token has the wrong audience. The claims of a valid token are copied
 // to headers, and to metadata that policies, routes and logs can read.
 //
@@ -16,10 +14,8 @@
 // PerRouteConfig on routes. Keys are inline or are fetched through a configured
 // cluster (see jwks_fetcher.go).
 //
-// Verified tokens are kept in a size-limited, process-wide cache (see
-// cache.go), regardless of jwt_cache_config. The time claims of a cached token
-// are checked on every use, and the token is verified again when its provider's
-// keys change.
+// Verified tokens are kept in a size-limited, process-wide cache, regardless of
+// jwt_cache_config.
 //
 // The filter fails closed if the configuration uses
 // extract_only_without_validation, keys in files, or path_match_policy in
@@ -35,12 +31,6 @@
 //   - Local replies with a www-authenticate header and the response code
 //     details jwt_authn_access_denied{...}.
 //   - The counters http.<prefix>.jwt_authn.*.
-//
-// # Parsing
-//
-// The package parses tokens and keys itself, because go-jose rejects those of
-// real issuers: padded base64 from AWS load balancers, EC coordinates without
-// leading zeros from older Keycloak, and short HMAC secrets.
 package jwtauthn
 
 import (
@@ -49,8 +39,10 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify/jwtxds"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -69,7 +61,7 @@ const metadataNamespace = "envoy.filters.http.jwt_authn"
 // NewHTTPCompiler returns the compiler for the JWT authentication filter. All
 // filters that it creates share fetched keys and the cache of verified tokens.
 func NewHTTPCompiler(o deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
-	m := &sharedJWTCaches{clusterManager: o.Clusters, outages: o.Outages, log: o.WithDefaults().Log}
+	m := &sharedJWTCaches{clusters: o.Clusters, outages: o.Outages, tokens: jwtverify.NewCache(o.WithDefaults().Log)}
 	out := filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTPFilter, error) {
 			return compileFilter(base, name, c, o.Stats, m)
@@ -85,19 +77,16 @@ func NewHTTPCompiler(o deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 type httpFilter struct {
 	filter.Named
 	filter.ConfigWarningList
-	caches   *sharedJWTCaches
 	counters *filterCounters
 
-	providers           map[string]*provider
-	soleJWTProvider     *provider // nil unless there is exactly one provider
-	tokenLocations      tokenLocations
-	tokenDerivedHeaders []string
+	providers jwtxds.Providers
+	verifier  *jwtverify.Filter
 
 	rules              []requirementRule
-	requirementsByName map[string]*jwtRequirement
+	requirementsByName map[string]*jwtverify.Requirement
 	// Sorted and comma-separated, for errors.
 	requirementNamesForErrors string
-	filterStateRules          map[string]*jwtRequirement
+	filterStateRules          map[string]*jwtverify.Requirement
 	// Selects an entry of filterStateRules.
 	filterStateKey       string
 	bypassCORSPreflight  bool
@@ -107,7 +96,7 @@ type httpFilter struct {
 // A requirementRule is a compiled RequirementRule.
 type requirementRule struct {
 	match       *route.Match
-	requirement *jwtRequirement
+	requirement *jwtverify.Requirement
 }
 
 // A requirementName is a compiled PerRouteConfig. It is the name of a
@@ -120,28 +109,27 @@ func compileFilter(
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
 		Named:                     name,
-		caches:                    m,
 		counters:                  newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
-		providers:                 map[string]*provider{},
-		requirementsByName:        map[string]*jwtRequirement{},
-		filterStateRules:          map[string]*jwtRequirement{},
+		providers:                 jwtxds.Providers{},
+		requirementsByName:        map[string]*jwtverify.Requirement{},
+		filterStateRules:          map[string]*jwtverify.Requirement{},
 		filterStateKey:            c.GetFilterStateRules().GetName(),
 		requirementNamesForErrors: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
 		bypassCORSPreflight:       c.GetBypassCorsPreflight(),
 		stripFailureResponse:      c.GetStripFailureResponse(),
 	}
-	if err := f.compileProviders(c.GetProviders()); err != nil {
+	if err := f.compileProviders(c.GetProviders(), m); err != nil {
 		return nil, err
 	}
 	for to, from := range map[string]struct {
-		into map[string]*jwtRequirement
+		into map[string]*jwtverify.Requirement
 		all  map[string]*jwtv3.JwtRequirement
 	}{
 		"requirement_map":             {f.requirementsByName, c.GetRequirementMap()},
 		"filter_state_rules.requires": {f.filterStateRules, c.GetFilterStateRules().GetRequires()},
 	} {
 		for name, r := range from.all {
-			compiled, err := f.compileRequirement(r)
+			compiled, err := f.providers.Requirement(r)
 			if err != nil {
 				return nil, fmt.Errorf("%s[%q]: %w", to, name, err)
 			}
@@ -156,10 +144,10 @@ func compileFilter(
 	return f, nil
 }
 
-func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
-	var configs []*jwtv3.JwtProvider
+func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider, m *sharedJWTCaches) error {
+	var sorted []*jwtverify.Provider
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		p, notes, err := newProvider(all[name], f.caches)
+		p, notes, err := newProvider(all[name], m)
 		if err != nil {
 			return fmt.Errorf("providers[%q].%w", name, err)
 		}
@@ -167,15 +155,9 @@ func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
 			f.ConfigWarningList = append(f.ConfigWarningList, fmt.Sprintf("providers[%q].%s", name, n))
 		}
 		f.providers[name] = p
-		f.tokenDerivedHeaders = append(f.tokenDerivedHeaders, p.claimForwarding.headerNames...)
-		configs = append(configs, all[name])
-		if len(all) == 1 {
-			f.soleJWTProvider = p
-		}
+		sorted = append(sorted, p)
 	}
-	f.tokenLocations = newTokenLocations(configs...)
-	slices.Sort(f.tokenDerivedHeaders)
-	f.tokenDerivedHeaders = slices.Compact(f.tokenDerivedHeaders)
+	f.verifier = jwtverify.NewFilter(sorted, m.tokens, f.counters)
 	return nil
 }
 
@@ -192,7 +174,7 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 		if name := c.GetRequirementName(); name != "" {
 			return fmt.Errorf("%s.requirement_name: %q is not in requirement_map", field, name)
 		}
-		r, err := f.compileRequirement(c.GetRequires())
+		r, err := f.providers.Requirement(c.GetRequires())
 		if err != nil {
 			return fmt.Errorf("%s.requires: %w", field, err)
 		}
@@ -202,29 +184,11 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 	return nil
 }
 
-// A verification holds the state of the JWT verification of one request.
-type verification struct {
-	exchange            *filter.Exchange
-	filter              *httpFilter
-	now                 time.Time
-	didClientDisconnect bool
-	// lastTokenClaims holds the unverified claims of the most recently checked
-	// token. It is nil if no token could be parsed.
-	lastTokenClaims *registeredClaims
-	// jwksFailureReason describes why the keys for a token could not be
-	// fetched. It is empty if keys were available.
-	jwksFailureReason string
-	// invalidClaimHeader is the name of a header that cannot be set because a
-	// claim of a valid token is not a legal header value. It is empty if there
-	// is no such header.
-	invalidClaimHeader string
-}
-
 // Request verifies the tokens that the request is required to have, and sends a
 // local reply if the requirement is not met.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	f.removeTokenDerivedHeaders(x)
-	if f.bypassCORSPreflight && isPreflight(x.Request) { // browsers send no token in a preflight
+	if f.bypassCORSPreflight && jwtrule.IsPreflight(request{x}) {
 		f.counters.preflightBypassed.Inc()
 		f.counters.allowed.Inc()
 		return filter.Continue
@@ -248,33 +212,33 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		f.counters.allowed.Inc()
 		return filter.Continue
 	}
-	// Use the request's start time, so that checking the request again later
-	// gives the same result.
-	v := &verification{exchange: x, filter: f, now: x.Record.Start}
 	// Saved before tokens are removed from it.
 	path := x.Request.Path
-	s := r.evaluate(v)
+	// Use the request's start time, so that checking the request again later
+	// gives the same result.
+	result := f.verifier.Verify(request{x}, r, x.Record.Start)
 	switch {
-	case v.didClientDisconnect:
+	case result.Aborted:
 		return filter.Abandon
-	case s != statusValid:
+	case result.Status != jwtverify.StatusValid:
 		f.counters.denied.Inc()
-		reply := f.rejectionReply(x.Request, path, s)
-		reply.Cause, reply.Reason = v.failureReason(s)
-		return x.SendLocalReply(reply)
+		return x.SendLocalReply(f.rejectionReply(x.Request, path, &result))
 	}
 	f.counters.allowed.Inc()
-	if v.invalidClaimHeader != "" {
-		return x.SendLocalReply(invalidClaimHeaderReply(v.invalidClaimHeader))
+	if result.InvalidHeader != "" {
+		return x.SendLocalReply(invalidClaimHeaderReply(&result))
 	}
 	return filter.Continue
 }
+
+// TokenParams is called by [filter.TokenParams].
+func (f *httpFilter) TokenParams() []string { return f.verifier.TokenParams() }
 
 // findRequirement returns the requirement for the request, or nil if there is
 // none. It checks the route's configuration, then the rules in order, and then
 // the filter state. It returns an error if the route names an unknown
 // requirement.
-func (f *httpFilter) findRequirement(x *filter.Exchange) (*jwtRequirement, error) {
+func (f *httpFilter) findRequirement(x *filter.Exchange) (*jwtverify.Requirement, error) {
 	if name, ok := x.PerRouteFilterConfig(f.Name()).(requirementName); ok {
 		if name == "" {
 			return nil, nil
@@ -306,70 +270,50 @@ func (f *httpFilter) findRequirement(x *filter.Exchange) (*jwtRequirement, error
 func (f *httpFilter) removeTokenDerivedHeaders(x *filter.Exchange) {
 	fields := &x.Request.Fields
 	before := fields.Len()
-	for _, name := range f.tokenDerivedHeaders {
-		fields.DelByName(name)
-	}
+	f.verifier.RemoveOutputHeaders(request{x})
 	if fields.Len() < before {
 		x.ClearRoute()
 	}
 }
 
-func isPreflight(h *message.Head) bool {
-	if h.Method != http.MethodOptions {
-		return false
-	}
-	origin, _ := h.Get("origin")
-	method, _ := h.Get("access-control-request-method")
-	return origin != "" && method != ""
-}
-
 // rejectionReply returns Envoy's local reply for a request that failed
-// authentication with status s. path is the request's path before any tokens
-// were removed from it.
-func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus) filter.Reply {
-	r := filter.Reply{Status: http.StatusUnauthorized, Details: responseCodeDetails(s.String())}
-	if s == statusWrongAudience {
-		r.Status = http.StatusForbidden
+// authentication. path is the request's path before any tokens were removed from
+// it.
+func (f *httpFilter) rejectionReply(h *message.Head, path string, result *jwtverify.Result) filter.Reply {
+	status, body := result.Reply()
+	r := filter.Reply{
+		Status:  status,
+		Details: responseCodeDetails(body),
+		Cause:   failures.TokenRefused,
+		Reason:  result.Reason(),
+	}
+	if result.LacksKeys() {
+		r.Cause = failures.TokenKeysMissing
 	}
 	if f.stripFailureResponse {
 		return r
 	}
-	r.Body = s.String()
-	challenge := `Bearer realm="` + wwwAuthenticateRealm(h, path) + `"`
-	if s != statusTokenMissing {
-		challenge += `, error="invalid_token"`
-	}
-	r.Headers = []string{"www-authenticate", challenge}
-	return r
-}
-
-// invalidClaimHeaderReply returns Envoy's local reply for a claim that cannot
-// be copied to header, for example because it contains a line break.
-func invalidClaimHeaderReply(header string) filter.Reply {
-	return filter.Reply{
-		Status:       http.StatusServiceUnavailable,
-		Body:         "invalid header value for: " + header,
-		ResponseFlag: telemetry.FlagDownstreamProtocolError,
-		Details:      "filter_removed_required_request_headers{invalid_header_value_for:_" + header + "}",
-		Cause:        failures.TokenRefused,
-		Reason:       "a JWT claim is not a valid value for header " + header,
-	}
-}
-
-// maxRealmPathLen is the maximum number of bytes of the request path that
-// appear in the www-authenticate realm.
-const maxRealmPathLen = 256
-
-// wwwAuthenticateRealm returns the URL that the client originally requested,
-// for use as the www-authenticate realm. Quotes and backslashes are escaped, so
-// that the value cannot terminate the quoted string.
-func wwwAuthenticateRealm(h *message.Head, path string) string {
+	r.Body = body
 	if original, ok := h.Get("x-envoy-original-path"); ok {
 		path = original
 	}
 	proto, _ := h.Get("x-forwarded-proto")
-	return strings.NewReplacer(`"`, "%22", `\`, "%5C").Replace(proto + "://" + h.Authority +
-		path[:min(len(path), maxRealmPathLen)])
+	r.Headers = []string{"www-authenticate", result.Challenge(proto, h.Authority, path)}
+	return r
+}
+
+// invalidClaimHeaderReply returns Envoy's local reply for a claim that cannot
+// be copied to a header, for example because it contains a line break.
+func invalidClaimHeaderReply(result *jwtverify.Result) filter.Reply {
+	status, body := result.Reply()
+	return filter.Reply{
+		Status:       status,
+		Body:         body,
+		ResponseFlag: telemetry.FlagDownstreamProtocolError,
+		Details:      "filter_removed_required_request_headers{invalid_header_value_for:_" + result.InvalidHeader + "}",
+		Cause:        failures.TokenRefused,
+		Reason:       result.Reason(),
+	}
 }
 
 func responseCodeDetails(text string) string {
@@ -395,21 +339,17 @@ func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 	}
 }
 
-// recordJWKSFetch counts a JWKS fetch as successful if err is nil, and as
-// failed otherwise. It does nothing if the receiver is nil, which is the case
-// for background fetches.
-func (c *filterCounters) recordJWKSFetch(err error) {
-	if c == nil {
-		return
-	}
-	if err == nil {
+// CountFetch implements [jwtverify.Counters].
+func (c *filterCounters) CountFetch(succeeded bool) {
+	if succeeded {
 		c.fetchSuccesses.Inc()
 	} else {
 		c.fetchFailures.Inc()
 	}
 }
 
-func (c *filterCounters) recordCacheLookup(hit bool) {
+// CountCacheLookup implements [jwtverify.Counters].
+func (c *filterCounters) CountCacheLookup(hit bool) {
 	if hit {
 		c.cacheHits.Inc()
 	} else {

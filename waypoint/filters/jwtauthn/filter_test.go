@@ -8,13 +8,14 @@ import (
 	"testing"
 	"time"
 
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testissuer"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
-
-	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
 // TestIstiodConfigAllowsMissingOrValidToken verifies the configuration that
@@ -36,7 +37,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 	}
 
 	x = New("GET", "/",
-		bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe","scope":"read write","account":{"plan":"gold"}}`)))
+		bearerHeader(w.Sign(t, "RS256", `{"iss":"me","sub":"joe","scope":"read write","account":{"plan":"gold"}}`)))
 	if got := runFilter(f, x); got != "" {
 		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
@@ -56,7 +57,7 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 		t.Errorf("ClearRouteCalls = %v, want 1 so that routes can match claims", GetFakeCallbacks(x).ClearRouteCalls)
 	}
 
-	x = New("GET", "/a?b", bearerHeader(w.sign(t, "RS256", `{"iss":"me","exp":1600000000}`)), "x-forwarded-proto: http")
+	x = New("GET", "/a?b", bearerHeader(w.Sign(t, "RS256", `{"iss":"me","exp":1600000000}`)), "x-forwarded-proto: http")
 	if f.Request(x) != filter.Stop {
 		t.Fatal("Request() with an expired token did not return Stop")
 	}
@@ -70,10 +71,10 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 
 func TestEveryAlgorithmVerifiesSignatures(t *testing.T) {
 	w := newJWTFilterFixture(nil)
-	for alg := range algorithms {
-		keys, _ := json.Marshal(w.jwksJSON(t, alg))
+	for alg := range w.Issuer {
+		keys, _ := json.Marshal(w.JWKS(t, alg))
 		f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
-		good := w.sign(t, alg, `{"iss":"me"}`)
+		good := w.Sign(t, alg, `{"iss":"me"}`)
 		if got := runFilter(f, New("GET", "/", bearerHeader(good))); got != "" {
 			t.Errorf("valid %s token: reply = %s, want none", alg, got)
 		}
@@ -94,7 +95,7 @@ func TestEveryAlgorithmVerifiesSignatures(t *testing.T) {
 func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	var plain map[string][]map[string]any
-	testutil.NoError(t, json.Unmarshal([]byte(w.jwksJSON(t, "RS256", "ES256", "EdDSA")), &plain))
+	testutil.NoError(t, json.Unmarshal([]byte(w.JWKS(t, "RS256", "ES256", "EdDSA")), &plain))
 	for _, k := range plain["keys"] {
 		delete(k, "alg") // so that only the key type restricts the key
 		delete(k, "kid")
@@ -102,7 +103,7 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	public, _ := json.Marshal(plain)
 	keys, _ := json.Marshal(string(public))
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
-	if got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "" {
+	if got := runFilter(f, New("GET", "/", bearerHeader(w.Sign(t, "RS256", `{"iss":"me"}`)))); got != "" {
 		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
 	secrets := [][]byte{public}
@@ -115,7 +116,7 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 		}
 	}
 	for i, secret := range secrets {
-		forged := signCompactJWS(t, jose.SigningKey{Algorithm: jose.HS256, Key: secret}, `{"iss":"me"}`, nil)
+		forged := testissuer.SignWith(t, jose.SigningKey{Algorithm: jose.HS256, Key: secret}, `{"iss":"me"}`, nil)
 		if got := runFilter(f, New("GET", "/", bearerHeader(forged))); got != "401 Jwt verification fails" {
 			t.Errorf(`secret %d: reply = %q, want "401 Jwt verification fails"`, i, got)
 		}
@@ -144,36 +145,36 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 	}
 	good := `{"iss":"me","aud":"shop","sub":"joe","exp":` + soon
 	for _, c := range []struct{ token, want string }{
-		{w.sign(t, "RS256", good+`}`), ""},
-		{w.sign(t, "RS256", `{"iss":"me","aud":["x","api.example"],"sub":"joe","exp":`+soon+`}`), ""},
+		{w.Sign(t, "RS256", good+`}`), ""},
+		{w.Sign(t, "RS256", `{"iss":"me","aud":["x","api.example"],"sub":"joe","exp":`+soon+`}`), ""},
 		{
-			w.sign(t, "RS256", `{"iss":"me","aud":"x","sub":"joe","exp":`+soon+`}`),
+			w.Sign(t, "RS256", `{"iss":"me","aud":"x","sub":"joe","exp":`+soon+`}`),
 			"403 Audiences in Jwt are not allowed",
 		},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"ann","exp":`+soon+`}`), "401 Jwt verification fails"},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe"}`), "401 Jwt verification fails"},
+		{w.Sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"ann","exp":`+soon+`}`), "401 Jwt verification fails"},
+		{w.Sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe"}`), "401 Jwt verification fails"},
 		{
-			w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(2*time.Hour)+`}`),
+			w.Sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(2*time.Hour)+`}`),
 			"401 Jwt verification fails",
 		},
-		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(time.Hour)+`}`), "401 Jwt not yet valid"},
+		{w.Sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(time.Hour)+`}`), "401 Jwt not yet valid"},
 		// Within the default clock skew.
-		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(30*time.Second)+`}`), ""},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-30*time.Second)+`}`), ""},
+		{w.Sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(30*time.Second)+`}`), ""},
+		{w.Sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-30*time.Second)+`}`), ""},
 		{
-			w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-90*time.Second)+`}`),
+			w.Sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-90*time.Second)+`}`),
 			"401 Jwt is expired",
 		},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":0}`), "401 Jwt is expired"},
-		{w.sign(t, "RS256", `{"iss":"you"}`), "401 Jwt issuer is not configured"},
-		{w.sign(t, "ES256", good+`}`), "401 Jwks doesn't have key to match kid or alg from Jwt"},
-		{w.sign(t, "RS256", good+`}`, "crit", "x"), "401 Jwt verification fails"},
-		{w.sign(t, "RS256", good+`,"sub":"joe"}`), "401 Jwt payload is an invalid JSON"},
+		{w.Sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":0}`), "401 Jwt is expired"},
+		{w.Sign(t, "RS256", `{"iss":"you"}`), "401 Jwt issuer is not configured"},
+		{w.Sign(t, "ES256", good+`}`), "401 Jwks doesn't have key to match kid or alg from Jwt"},
+		{w.Sign(t, "RS256", good+`}`, "crit", "x"), "401 Jwt verification fails"},
+		{w.Sign(t, "RS256", good+`,"sub":"joe"}`), "401 Jwt payload is an invalid JSON"},
 		{
-			w.sign(t, "RS256", good+`,"x":`+strings.Repeat("[", 100)+strings.Repeat("]", 100)+`}`),
+			w.Sign(t, "RS256", good+`,"x":`+strings.Repeat("[", 100)+strings.Repeat("]", 100)+`}`),
 			"401 Jwt payload is an invalid JSON",
 		},
-		{w.sign(t, "RS256", good+`,"x":`+strings.Repeat("[", 99)+strings.Repeat("]", 99)+`}`), ""},
+		{w.Sign(t, "RS256", good+`,"x":`+strings.Repeat("[", 99)+strings.Repeat("]", 99)+`}`), ""},
 		{"a.b", "401 Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections"},
 		{"a.b.c.d", "401 Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections"},
 		{"a.b.c", "401 Jwt header is an invalid Base64url encoded"},
@@ -206,7 +207,7 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 // default and custom headers, query parameters and cookies.
 func TestTokenIsFoundInHeaderQueryOrCookie(t *testing.T) {
 	f := newJWTFilterFixture(nil)
-	good, bad := f.sign(t, "RS256", `{"iss":"me"}`), f.sign(t, "ES256", `{"iss":"me"}`)
+	good, bad := f.Sign(t, "RS256", `{"iss":"me"}`), f.Sign(t, "ES256", `{"iss":"me"}`)
 	byDefault := f.buildFilter(t, f.providerJSON(t, `,"forward":true`), "")
 	chosen := f.buildFilter(t,
 		f.providerJSON(t,
@@ -251,7 +252,7 @@ func TestTokenIsFoundInHeaderQueryOrCookie(t *testing.T) {
 // the backend if the provider does not forward tokens.
 func TestTokenIsRemovedFromQuery(t *testing.T) {
 	w := newJWTFilterFixture(nil)
-	f, token := w.buildFilter(t, w.providerJSON(t, ""), ""), w.sign(t, "RS256", `{"iss":"me"}`)
+	f, token := w.buildFilter(t, w.providerJSON(t, ""), ""), w.Sign(t, "RS256", `{"iss":"me"}`)
 	for path, want := range map[string]string{
 		"/?access_token=" + token:                      "/",
 		"/a?z=%26&access%5Ftoken=" + token + "&b&a=?":  "/a?z=%26&b&a=?",
@@ -268,7 +269,7 @@ func TestTokenIsRemovedFromQuery(t *testing.T) {
 // and filter state determine the tokens that a request needs.
 func TestConfigSelectsRequiredTokens(t *testing.T) {
 	w := newJWTFilterFixture(nil)
-	keys, _ := json.Marshal(w.jwksJSON(t, "ES256"))
+	keys, _ := json.Marshal(w.JWKS(t, "ES256"))
 	config := `,"requirement_map":{"both":{"requires_all":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}},"q":{"provider_name":"q"}},
 		"filter_state_rules":{"name":"who","requires":{"q":{"provider_name":"q"}}},"bypass_cors_preflight":true,
 		"rules":[{"match":{"path":"/health"}},{"match":{"prefix":"/both"},"requirement_name":"both"},
@@ -279,17 +280,17 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 	q := `{"issuer":"other","from_headers":[{"name":"x-q"}],"failed_status_in_metadata":"failed","local_jwks":{"inline_string":` + string(keys) + `}}`
 	f := MustCompile(t, w.ConfigCompiler, "jwt",
 		ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+w.providerJSON(t, "")+`,"q":`+q+`}`+config+`}`))
-	p, other := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)), "x-q: "+w.sign(t, "ES256", `{"iss":"other"}`)
+	p, other := bearerHeader(w.Sign(t, "RS256", `{"iss":"me"}`)), "x-q: "+w.Sign(t, "ES256", `{"iss":"other"}`)
 	for _, c := range []struct{ path, headers, want string }{
 		{"/health", "", ""}, {"/health?x", "x-q: a.b.c", ""}, {"/else", "", ""},
 		{"/both", p + "|" + other, ""}, {"/both", p, "401 Jwt is missing"}, {"/both", other, "401 Jwt is missing"},
 		{"/any", p, ""}, {"/any", other, ""}, {"/any", "", "401 Jwt is missing"},
-		{"/any", "x-q: a", "401 " + statusBadFormat.String()},
+		{"/any", "x-q: a", "401 " + jwtverify.StatusBadFormat.String()},
 		{"/required", "", "401 Jwt is missing"}, {"/required", other, "401 Jwt is missing"}, {"/required", p, ""},
 		{"/required", p + "|" + other, ""},
-		{"/required", p + "|x-q: a", "401 " + statusBadFormat.String()},
-		{"/missing", "", ""}, {"/missing", p, ""}, {"/missing", "x-q: a", "401 " + statusBadFormat.String()},
-		{"/missing", p + "|x-q: a", "401 " + statusBadFormat.String()},
+		{"/required", p + "|x-q: a", "401 " + jwtverify.StatusBadFormat.String()},
+		{"/missing", "", ""}, {"/missing", p, ""}, {"/missing", "x-q: a", "401 " + jwtverify.StatusBadFormat.String()},
+		{"/missing", p + "|x-q: a", "401 " + jwtverify.StatusBadFormat.String()},
 		{"/failed", "", ""}, {"/failed", "x-q: a", ""}, {"/aud", p, "403 Audiences in Jwt are not allowed"},
 	} {
 		var lines []string
@@ -344,7 +345,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 		t.Errorf("warnings = %q, want one about content-length", n)
 	}
 	const claims = `{"iss":"me","s":"joe","i":7,"max":18446744073709551616,"f":-1.5,"b":true,"l":["a",1],"o":{"k":"v"},"e":"","a.b":{"c":"d"}}`
-	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", claims)), "x-none: forged", "content-length: 0")
+	x := New("GET", "/", bearerHeader(w.Sign(t, "RS256", claims)), "x-none: forged", "content-length: 0")
 	if got := runFilter(f, x); got != "" {
 		t.Fatalf("reply to a valid token = %q, want none", got)
 	}
@@ -360,7 +361,7 @@ func TestClaimsAreFormattedAsHeaderValues(t *testing.T) {
 		}
 	}
 	for range 2 { // the second request uses the cache
-		x = New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me","crlf":"a\r\nx-admin: 1"}`)))
+		x = New("GET", "/", bearerHeader(w.Sign(t, "RS256", `{"iss":"me","crlf":"a\r\nx-admin: 1"}`)))
 		if got := runFilter(f, x); got != "503 invalid header value for: x-crlf" {
 			t.Errorf("reply to a claim with a line break = %q, want 503 for an invalid header value", got)
 		}
@@ -393,7 +394,7 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		t.Errorf("warnings = %q, want one", n)
 	}
 	got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",
-		bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))))
+		bearerHeader(w.Sign(t, "RS256", `{"iss":"me"}`))))
 	if got != "401 Jwks doesn't have any valid public key" {
 		t.Errorf(`replies = %q, want only "401 Jwks doesn't have any valid public key"`, got)
 	}

@@ -1,107 +1,19 @@
 package jwtauthn
 
 import (
-	"crypto"
-	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
-
-	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
-
-// certificateJSON returns a self-signed PEM certificate for the key of alg,
-// encoded as a JSON string.
-func (i testIssuer) certificateJSON(t *testing.T, alg string) string {
-	t.Helper()
-	text, err := json.Marshal(string(testpki.SelfSignedWithKey(x509.Certificate{}, i[alg].(crypto.Signer)).PEM()))
-	testutil.NoError(t, err)
-	return string(text)
-}
-
-// TestPublishedJWKSFormatsAreAccepted verifies the formats in which issuers
-// publish their keys. An unsupported key is skipped if the set also has a valid
-// key.
-func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
-	i := sharedTestIssuer()
-	good := strings.TrimSuffix(strings.TrimPrefix(i.jwksJSON(t, "RS256"), `{"keys":[`), `]}`)
-	for _, c := range []struct {
-		text string
-		keys int
-		err  string
-	}{
-		{text: `{"keys":[` + good + `]}`, keys: 1},
-		{text: `{"keys":[{"crv":null,"x":null,"x5c":null,` + good[1:] + `]}`, keys: 1},
-		{text: `{"keys":[{"kty":"oct","k":"c2VjcmV0","crv":null,"kid":null,"alg":null}]}`, keys: 1},
-		{text: `{"keys":[{},` + good + `,{"kty":"RSA"}]}`, keys: 1},
-		{text: `{"a":` + i.certificateJSON(t, "RS256") + `,"b":` + i.certificateJSON(t, "RS256") + `}`, keys: 2},
-		{text: `{"a":` + i.certificateJSON(t, "ES256") + `}`, err: `certificate "a" has no RSA key`},
-		{text: `{"a":` + i.certificateJSON(t, "RS256") + `,"b":"x"}`, err: "field [keys] is missing"},
-		{text: `{"":` + i.certificateJSON(t, "RS256") + `}`, err: "field [keys] is missing"},
-		{text: `{"a":"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"}`, err: `certificate "a": x509`},
-		{text: `{"a":"-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n"}`, err: "field [keys] is missing"},
-		{text: `{}`, err: "field [keys] is missing"},
-		{text: `[]`, err: "not a JSON object"},
-		{text: `{"keys":{}}`, err: "[keys] is not an array"},
-		{text: `{"keys":[]}`, err: "no valid key"},
-		{text: `{"keys":[{"kid":"a"}]}`, err: "keys[0]: kty is missing"},
-		{text: `{"keys":[{"kty":"EC","crv":1}]}`, err: "keys[0]: crv is not a string"},
-		{text: `{"keys":[{"kty":"RSA","n":"!","e":"AQAB"}]}`, err: "keys[0]: "},
-		{text: `{"keys":[{"kty":"oct"}]}`, err: "keys[0]: "},
-		{
-			text: `{"keys":[{"kty":"RSA","alg":"ES256"}]}`,
-			err:  `keys[0]: algorithm "ES256" does not match key type "RSA"`,
-		},
-		{
-			text: `{"keys":[{"kty":"EC","alg":"ES384","crv":"P-256"}]}`,
-			err:  `keys[0]: algorithm "ES384" does not match key type "EC" and curve "P-256"`,
-		},
-	} {
-		set, err := parseJWKS([]byte(c.text))
-		if err != nil || c.err != "" {
-			if err == nil || !strings.Contains(err.Error(), c.err) || c.err == "" {
-				t.Errorf("parseJWKS(%.60s) error = %v, want %s", c.text, err, c.err)
-			}
-			continue
-		}
-		if len(set.keys) != c.keys {
-			t.Errorf("parseJWKS(%.60s) = %d keys, want %v", c.text, len(set.keys), c.keys)
-		}
-	}
-	// A certificate's key verifies the tokens that have its ID as their kid.
-	w := newJWTFilterFixture(nil)
-	keys, err := json.Marshal(`{"a":` + i.certificateJSON(t, "RS256") + `}`)
-	testutil.NoError(t, err)
-	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
-	for id, want := range map[string]string{"a": "", "b": "401 " + statusUnknownKey.String()} {
-		got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`, "kid", id))))
-		if got != want {
-			t.Errorf("key %s: reply = %q, want %q", id, got, want)
-		}
-	}
-}
-
-// TestTokenSegmentBase64Decoding verifies which base64url encodings are
-// accepted for the segments of a token.
-func TestTokenSegmentBase64Decoding(t *testing.T) {
-	for text, want := range map[string]string{
-		"": "", "YQ": "a", "YQ==": "a", "YWI=": "ab", "YWJj": "abc", "Y Q\n==": "a", "_-8": "\xff\xef",
-		"YQ=": "none", "YWJjZA====": "none", "YWJj====": "none", "YQ===": "none", "/+8": "none",
-		"Y": "none", "YQ=a": "none",
-	} {
-		got, ok := decodeTokenSegment(text)
-		if ok != (want != "none") || (ok && string(got) != want) {
-			t.Errorf("decodeTokenSegment(%q) = %q, %t, want %q", text, got, ok, want)
-		}
-	}
-}
 
 // TestQueryAndCookieExtraction verifies how tokens are found in query
 // parameters and cookies, including when a name occurs more than once.
@@ -153,25 +65,25 @@ func TestQueryAndCookieExtraction(t *testing.T) {
 // accepts any issuer.
 func TestOptionalTokenProviderSelection(t *testing.T) {
 	w := newJWTFilterFixture(nil)
-	keys, err := json.Marshal(w.jwksJSON(t, "ES256"))
+	keys, err := json.Marshal(w.JWKS(t, "ES256"))
 	testutil.NoError(t, err)
 	anybody := `{"payload_in_metadata":"any","local_jwks":{"inline_string":` + string(keys) + `}}`
 	second := `{"issuer":"second","payload_in_metadata":"second","local_jwks":{"inline_string":` + string(keys) + `}}`
-	mine, others, unknown := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"you"}`),
-		w.sign(t, "RS256", `{"iss":"you"}`)
+	mine, others, unknown := w.Sign(t, "RS256", `{"iss":"me"}`), w.Sign(t, "ES256", `{"iss":"you"}`),
+		w.Sign(t, "RS256", `{"iss":"you"}`)
 	for _, c := range []struct {
 		providers, requires, token string
 		want, by                   string // outcome, and the metadata key that is set
 	}{
 		{`"z":` + anybody, `{"allow_missing":{}}`, mine, "", "payload"},
 		{`"z":` + anybody, `{"allow_missing":{}}`, others, "", "any"},
-		{`"z":` + anybody, `{"allow_missing":{}}`, unknown, "401 " + statusUnknownKey.String(), ""},
+		{`"z":` + anybody, `{"allow_missing":{}}`, unknown, "401 " + jwtverify.StatusUnknownKey.String(), ""},
 		// The first provider for any issuer is used.
 		{
 			`"a":` + anybody + `,"b":` + strings.Replace(w.providerJSON(t, ""), `"issuer":"me",`, "", 1),
 			`{"allow_missing":{}}`, others, "", "any",
 		},
-		{`"z":` + second, `{"allow_missing":{}}`, others, "401 " + statusUnknownIssuer.String(), ""},
+		{`"z":` + second, `{"allow_missing":{}}`, others, "401 " + jwtverify.StatusUnknownIssuer.String(), ""},
 		{`"z":` + second, `{"allow_missing_or_failed":{}}`, others, "", ""},
 		{
 			`"z":` + second, `{"requires_any":{"requirements":[{"allow_missing":{}},{"allow_missing":{}}]}}`,
@@ -179,11 +91,11 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 		},
 		{
 			`"z":` + second, `{"requires_any":{"requirements":[{"allow_missing":{}},{"allow_missing":{}}]}}`, others,
-			"401 " + statusUnknownIssuer.String(), "",
+			"401 " + jwtverify.StatusUnknownIssuer.String(), "",
 		},
 		{
 			`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing":{}}]}}`, "a.b.c",
-			"401 " + statusBadHeaderBase64.String(), "",
+			"401 " + jwtverify.StatusBadHeaderBase64.String(), "",
 		},
 		{
 			`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing_or_failed":{}}]}}`,
@@ -216,7 +128,7 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 // its headers or metadata. Each use of the token increments a counter.
 func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 	w := newJWTFilterFixture(nil)
-	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me","aud":["http://shop.example/"],"scope":"  "}`))
+	token := bearerHeader(w.Sign(t, "RS256", `{"iss":"me","aud":["http://shop.example/"],"scope":"  "}`))
 	for fields, cleared := range map[string]int{
 		`,"clear_route_cache":true`: 1, ``: 0,
 		`,"clear_route_cache":true,"payload_in_metadata":""`:                                     0,

@@ -16,6 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testissuer"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -48,7 +50,7 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := &jwksFetchSimulation{
-			jwtFilterFixture: &jwtFilterFixture{testIssuer: sharedTestIssuer(), stats: metrics.NewStats()},
+			jwtFilterFixture: &jwtFilterFixture{Issuer: testissuer.Shared(), stats: metrics.NewStats()},
 			startTime:        time.Now(),
 		}
 		s.clusters = cluster.NewManager(cluster.Options{Dialer: s})
@@ -58,8 +60,8 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation
 			Clusters: s.clusters,
 			Outages:  &s.outages,
 		})
-		s.authHeader = bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`))
-		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))
+		s.authHeader = bearerHeader(s.Sign(t, "HS256", `{"iss":"me"}`))
+		s.setResponse(http.StatusOK, s.JWKS(t, "HS256"))
 		s.configureJWKSCluster("keys")
 		test(t, s)
 	})
@@ -229,7 +231,7 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 				t.Errorf("problem's error = %q, want it to contain %q", p[0].Error, want)
 			}
 			failed := time.Since(s.startTime)
-			s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))
+			s.setResponse(http.StatusOK, s.JWKS(t, "HS256"))
 			s.advanceTo(failed + time.Second - time.Millisecond)
 			checkFilterOutcome(t, f, s.authHeader, fetchFailedReply)
 			s.advanceTo(failed + time.Second)
@@ -334,8 +336,8 @@ func TestFetchRetryBackoff(t *testing.T) {
 // old.
 func TestUnknownKeyRefetchIsRateLimited(t *testing.T) {
 	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
-		f, unknown := s.buildFilter(t, remoteProviderJSON(""), ""), "401 "+statusUnknownKey.String()
-		rotated := bearerHeader(s.sign(t, "HS384", `{"iss":"me"}`))
+		f, unknown := s.buildFilter(t, remoteProviderJSON(""), ""), "401 "+jwtverify.StatusUnknownKey.String()
+		rotated := bearerHeader(s.Sign(t, "HS384", `{"iss":"me"}`))
 		checkFilterOutcome(t, f, s.authHeader, "")
 		s.advanceTo(10*time.Second - time.Millisecond)
 		checkFilterOutcome(t, f, rotated, unknown)
@@ -343,14 +345,14 @@ func TestUnknownKeyRefetchIsRateLimited(t *testing.T) {
 		checkFilterOutcome(t, f, rotated, unknown)
 
 		s.advanceTo(20 * time.Second)
-		checkFilterOutcome(t, f, bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`, "crit", "x")),
-			"401 "+statusVerificationFailed.String())
+		checkFilterOutcome(t, f, bearerHeader(s.Sign(t, "HS256", `{"iss":"me"}`, "crit", "x")),
+			"401 "+jwtverify.StatusVerificationFailed.String())
 		s.advanceTo(30 * time.Second)
 		s.setResponse(http.StatusNotFound, "")
 		checkFilterOutcome(t, f, rotated, unknown) // the existing keys stay valid
 
 		s.advanceTo(40 * time.Second)
-		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256", "HS384"))
+		s.setResponse(http.StatusOK, s.JWKS(t, "HS256", "HS384"))
 		checkFilterOutcome(t, f, rotated, "")
 		// The token is verified again with the new keys, and is then cached
 		// again.
@@ -359,10 +361,10 @@ func TestUnknownKeyRefetchIsRateLimited(t *testing.T) {
 		}
 
 		s.advanceTo(50 * time.Second)
-		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256", "HS512"))
-		forged := testIssuer{"HS512": make([]byte, 64)}.sign(t, "HS512", `{"iss":"me"}`)
+		s.setResponse(http.StatusOK, s.JWKS(t, "HS256", "HS512"))
+		forged := testissuer.Issuer{"HS512": make([]byte, 64)}.Sign(t, "HS512", `{"iss":"me"}`)
 		// Naming a new key is not enough.
-		checkFilterOutcome(t, f, bearerHeader(forged), "401 "+statusVerificationFailed.String())
+		checkFilterOutcome(t, f, bearerHeader(forged), "401 "+jwtverify.StatusVerificationFailed.String())
 		s.checkFetchTimes(t, "[0s 10s 30s 40s 50s]")
 	})
 }
@@ -386,7 +388,7 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 				}
 				s.advanceTo(time.Minute)
 				s.setResponse(0, "")
-				token := s.sign(t, "HS384", `{"iss":"me"}`)
+				token := s.Sign(t, "HS384", `{"iss":"me"}`)
 				x := New("GET", "/?access_token="+token, bearerHeader(token))
 				leaves := make(chan struct{})
 				GetFakeCallbacks(x).ClientAbortSignal = leaves
@@ -398,5 +400,37 @@ func TestClientDisconnectDuringFetch(t *testing.T) {
 				s.advanceTo(2 * time.Minute) // the fetch continues until its timeout
 			})
 		}
+	}
+}
+
+// TestRemovedKeyInvalidatesCachedToken verifies that a token is rejected after
+// its signing key is removed from the JWKS, even if the token is cached.
+func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
+	runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
+		f := s.buildFilter(t, remoteProviderJSON(""), "")
+		checkFilterOutcome(t, f, s.authHeader, "")
+		s.setResponse(http.StatusOK, s.JWKS(t, "ES256"))
+		s.advanceTo(defaultCacheDuration)
+		checkFilterOutcome(t, f, s.authHeader, "401 "+jwtverify.StatusUnknownKey.String())
+	})
+}
+
+// TestTokensAreRejectedWithoutKeys verifies that all tokens are rejected while
+// no valid keys are available. Requests that need no token still pass.
+func TestTokensAreRejectedWithoutKeys(t *testing.T) {
+	for _, body := range []string{"", "{", `{"keys":[]}`, "<html>", strings.Repeat("[", 10_000)} {
+		runFetchSimulation(t, func(t *testing.T, s *jwksFetchSimulation) {
+			s.setResponse(http.StatusOK, body)
+			f := s.buildFilter(t, remoteProviderJSON(""),
+				`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+			for range 3 {
+				checkFilterOutcome(t, f, s.authHeader, fetchFailedReply)
+			}
+			checkFilterOutcome(t, f, "x-token: none", "")
+			s.checkFetchTimes(t, "[0s]")
+			s.setResponse(http.StatusOK, s.JWKS(t, "HS256"))
+			s.advanceTo(defaultRefetchDelay)
+			checkFilterOutcome(t, f, s.authHeader, "")
+		})
 	}
 }

@@ -8,14 +8,13 @@ import (
 	"testing"
 	"time"
 
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
-
-	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
-
-	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 )
 
 // checkCounters fails the test unless the filter's nonzero counters in stats
@@ -40,7 +39,7 @@ func checkCounters(t *testing.T, stats *metrics.Stats, want string) {
 // inline HS256 key and the additional fields.
 func (f *jwtFilterFixture) hmacProviderJSON(t *testing.T, issuer, fields string) string {
 	t.Helper()
-	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(f.jwksJSON(t, "HS256")) +
+	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(f.JWKS(t, "HS256")) +
 		`}` + fields + `}`
 }
 
@@ -116,7 +115,7 @@ func TestClaimHeadersAreSetOnce(t *testing.T) {
 	f := w.buildFilterWithRequirement(t, `"p":`+
 		w.hmacProviderJSON(t, "me", `,"forward":true,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
 		`{"requires_all":{"requirements":[{"provider_name":"p"},{"provider_name":"p"}]}}`)
-	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me","sub":"joe"}`)))
+	x := New("GET", "/", bearerHeader(w.Sign(t, "HS256", `{"iss":"me","sub":"joe"}`)))
 	got := runFilter(f, x)
 	if sub, _ := x.Request.JoinedHeaderValues("x-sub"); got != "" || sub != "joe" {
 		t.Errorf(`reply = %q with x-sub %q, want none and "joe"`, got, sub)
@@ -131,24 +130,24 @@ func TestTimeClaimsAreEnforcedWithClockSkew(t *testing.T) {
 	for _, c := range []struct {
 		fields, claims string
 		now            int64
-		want           verifyStatus
+		want           jwtverify.Status
 	}{
-		{``, `"exp":1000`, 1060, statusValid},
-		{``, `"exp":1000`, 1061, statusExpired},
-		{``, `"nbf":1000`, 940, statusValid},
-		{``, `"nbf":1000`, 939, statusNotYetValid},
-		{`,"clock_skew_seconds":5`, `"exp":1000`, 1006, statusExpired},
-		{``, `"exp":0`, 0, statusValid},
-		{``, `"nbf":61`, -1, statusNotYetValid}, // a time before 1970 is treated as 0
-		{``, `"sub":"joe"`, 1000, statusValid},
-		{``, `"exp":18446744073709551616`, 1000, statusExpOutOfRange},
-		{`,"require_expiration":true`, `"sub":"joe"`, 1000, statusVerificationFailed},
-		{`,"require_expiration":true`, `"exp":9000`, 1000, statusValid},
-		{`,"max_lifetime":"100s"`, `"exp":1099`, 1000, statusValid},
-		{`,"max_lifetime":"100s"`, `"exp":1100`, 1000, statusVerificationFailed},
-		{`,"max_lifetime":"100s"`, `"exp":999`, 1000, statusValid},
+		{``, `"exp":1000`, 1060, jwtverify.StatusValid},
+		{``, `"exp":1000`, 1061, jwtverify.StatusExpired},
+		{``, `"nbf":1000`, 940, jwtverify.StatusValid},
+		{``, `"nbf":1000`, 939, jwtverify.StatusNotYetValid},
+		{`,"clock_skew_seconds":5`, `"exp":1000`, 1006, jwtverify.StatusExpired},
+		{``, `"exp":0`, 0, jwtverify.StatusValid},
+		{``, `"nbf":61`, -1, jwtverify.StatusNotYetValid}, // a time before 1970 is treated as 0
+		{``, `"sub":"joe"`, 1000, jwtverify.StatusValid},
+		{``, `"exp":18446744073709551616`, 1000, jwtverify.StatusExpOutOfRange},
+		{`,"require_expiration":true`, `"sub":"joe"`, 1000, jwtverify.StatusVerificationFailed},
+		{`,"require_expiration":true`, `"exp":9000`, 1000, jwtverify.StatusValid},
+		{`,"max_lifetime":"100s"`, `"exp":1099`, 1000, jwtverify.StatusValid},
+		{`,"max_lifetime":"100s"`, `"exp":1100`, 1000, jwtverify.StatusVerificationFailed},
+		{`,"max_lifetime":"100s"`, `"exp":999`, 1000, jwtverify.StatusValid},
 	} {
-		x := New("GET", "/", bearerHeader(f.sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
+		x := New("GET", "/", bearerHeader(f.Sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
 		x.Record.Start = time.Unix(c.now, 0)
 		got := runFilter(f.buildFilter(t, f.hmacProviderJSON(t, "me", c.fields), ""), x)
 		if got != expectedReplyForStatus(c.want) {
@@ -159,8 +158,8 @@ func TestTimeClaimsAreEnforcedWithClockSkew(t *testing.T) {
 
 // expectedReplyForStatus returns the string that runFilter produces for status
 // s.
-func expectedReplyForStatus(s verifyStatus) string {
-	if s == statusValid {
+func expectedReplyForStatus(s jwtverify.Status) string {
+	if s == jwtverify.StatusValid {
 		return ""
 	}
 	return "401 " + s.String()
@@ -173,33 +172,33 @@ func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 	f := newJWTFilterFixture(nil)
 	providers := `"p":` + f.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` +
 		f.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
-	tokens := map[verifyStatus]string{
-		statusExpired:       f.sign(t, "HS256", `{"iss":"me","exp":1}`),
-		statusUnknownIssuer: f.sign(t, "HS256", `{"iss":"you"}`),
-		statusBadFormat:     "x",
-		statusValid:         f.sign(t, "HS256", `{"iss":"me"}`),
+	tokens := map[jwtverify.Status]string{
+		jwtverify.StatusExpired:       f.Sign(t, "HS256", `{"iss":"me","exp":1}`),
+		jwtverify.StatusUnknownIssuer: f.Sign(t, "HS256", `{"iss":"you"}`),
+		jwtverify.StatusBadFormat:     "x",
+		jwtverify.StatusValid:         f.Sign(t, "HS256", `{"iss":"me"}`),
 	}
 	const either, whatever = `{"requires_any":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}}`,
 		`{"allow_missing":{}}`
 	for _, c := range []struct {
 		requires   string
-		p, q, want verifyStatus
+		p, q, want jwtverify.Status
 	}{
-		{either, statusExpired, statusUnknownIssuer, statusExpired},
-		{either, statusUnknownIssuer, statusExpired, statusExpired},
-		{either, statusExpired, statusTokenMissing, statusExpired},
-		{either, statusTokenMissing, statusExpired, statusExpired},
-		{either, statusUnknownIssuer, statusTokenMissing, statusUnknownIssuer},
-		{either, statusTokenMissing, statusUnknownIssuer, statusUnknownIssuer},
-		{either, statusExpired, statusBadFormat, statusBadFormat}, {either, statusValid, statusExpired, statusValid},
+		{either, jwtverify.StatusExpired, jwtverify.StatusUnknownIssuer, jwtverify.StatusExpired},
+		{either, jwtverify.StatusUnknownIssuer, jwtverify.StatusExpired, jwtverify.StatusExpired},
+		{either, jwtverify.StatusExpired, jwtverify.StatusTokenMissing, jwtverify.StatusExpired},
+		{either, jwtverify.StatusTokenMissing, jwtverify.StatusExpired, jwtverify.StatusExpired},
+		{either, jwtverify.StatusUnknownIssuer, jwtverify.StatusTokenMissing, jwtverify.StatusUnknownIssuer},
+		{either, jwtverify.StatusTokenMissing, jwtverify.StatusUnknownIssuer, jwtverify.StatusUnknownIssuer},
+		{either, jwtverify.StatusExpired, jwtverify.StatusBadFormat, jwtverify.StatusBadFormat}, {either, jwtverify.StatusValid, jwtverify.StatusExpired, jwtverify.StatusValid},
 		// The last token is checked first, so its error is reported.
-		{whatever, statusExpired, statusBadFormat, statusBadFormat},
-		{whatever, statusBadFormat, statusExpired, statusExpired},
-		{whatever, statusExpired, statusValid, statusExpired},
+		{whatever, jwtverify.StatusExpired, jwtverify.StatusBadFormat, jwtverify.StatusBadFormat},
+		{whatever, jwtverify.StatusBadFormat, jwtverify.StatusExpired, jwtverify.StatusExpired},
+		{whatever, jwtverify.StatusExpired, jwtverify.StatusValid, jwtverify.StatusExpired},
 	} {
 		x := New("GET", "/")
-		for name, s := range map[string]verifyStatus{"x-p": c.p, "x-q": c.q} {
-			if s != statusTokenMissing {
+		for name, s := range map[string]jwtverify.Status{"x-p": c.p, "x-q": c.q} {
+			if s != jwtverify.StatusTokenMissing {
 				x.Request.Fields.Append(name, tokens[s])
 			}
 		}
@@ -218,7 +217,7 @@ func TestFailedStatusInMetadata(t *testing.T) {
 	f := newJWTFilterFixture(nil)
 	one := `"p":` + f.hmacProviderJSON(t, "me", `,"failed_status_in_metadata":"failed"`)
 	two := one + `,"q":` + f.hmacProviderJSON(t, "other", `,"failed_status_in_metadata":"failed"`)
-	old, others := f.sign(t, "HS256", `{"iss":"me","exp":1}`), f.sign(t, "HS256", `{"iss":"you"}`)
+	old, others := f.Sign(t, "HS256", `{"iss":"me","exp":1}`), f.Sign(t, "HS256", `{"iss":"you"}`)
 	const required, tried = `{"provider_name":"p"}`, `{"allow_missing_or_failed":{}}`
 	for _, c := range []struct{ providers, requires, token, want string }{
 		{one, required, "", "1 Jwt is missing"},
@@ -228,8 +227,8 @@ func TestFailedStatusInMetadata(t *testing.T) {
 		{one, tried, others, "24 Jwt issuer is not configured"},
 		{two, tried, others, ""},
 		{one, tried, "a.b.c", "5 Jwt header is an invalid Base64url encoded"},
-		{one, tried, f.sign(t, "HS384", `{"iss":"me"}`), "32 Jwks doesn't have key to match kid or alg from Jwt"},
-		{one, tried, f.sign(t, "HS256", `{"iss":"me"}`), ""},
+		{one, tried, f.Sign(t, "HS384", `{"iss":"me"}`), "32 Jwks doesn't have key to match kid or alg from Jwt"},
+		{one, tried, f.Sign(t, "HS256", `{"iss":"me"}`), ""},
 		{one, tried, "", ""},
 		{
 			`"p":{"local_jwks":{"inline_string":"{}"},"failed_status_in_metadata":"failed"}`, required, others,
@@ -253,39 +252,6 @@ func TestFailedStatusInMetadata(t *testing.T) {
 	}
 }
 
-// TestProvidersShareTokenLocations tests the list of headers, query parameters
-// and cookies that the filter searches for a JWT. The list must be in the same
-// order as in Envoy. If several providers name the same place, the list has one
-// entry for it, which accepts the issuers of all those providers.
-func TestProvidersShareTokenLocations(t *testing.T) {
-	var providers []*jwtv3.JwtProvider
-	for _, config := range []string{
-		`{"issuer":"a","from_cookies":["t"],"from_params":["u","t"],"from_headers":[{"name":"t","value_prefix":"x"},{"name":"t"}]}`,
-		`{"from_params":["u"]}`,
-		`{"issuer":"b","from_params":["u"],"from_cookies":["s"]}`,
-		`{"issuer":"c","from_cookies":["t"]}`,
-		`{"issuer":"d","from_headers":[{"name":"S"}],"from_params":["t"]}`,
-	} {
-		providers = append(providers, ParseJSON(t, &jwtv3.JwtProvider{}, config))
-	}
-	var got []string
-	for _, l := range newTokenLocations(providers...) {
-		place := []string{
-			jwtrule.Header: "header", jwtrule.Param: "query", jwtrule.Cookie: "cookie",
-		}[l.Kind] + " " + l.Name + l.Prefix + ": "
-		for _, issuer := range []string{"a", "b", "c", "d"} {
-			if l.allowsIssuer(issuer) {
-				place += issuer
-			}
-		}
-		got = append(got, place)
-	}
-	if got, want := strings.Join(got, ", "),
-		"header s: d, header t: a, header tx: a, query t: ad, query u: abcd, cookie s: b, cookie t: ac"; got != want {
-		t.Errorf("token locations = %s, want %s", got, want)
-	}
-}
-
 // TestPayloadHeaderIsPaddedOnlyIfConfigured verifies that the payload header
 // has base64 padding only if pad_forward_payload_header is set.
 func TestPayloadHeaderIsPaddedOnlyIfConfigured(t *testing.T) {
@@ -295,7 +261,7 @@ func TestPayloadHeaderIsPaddedOnlyIfConfigured(t *testing.T) {
 			`,"forward_payload_header":"x-all","pad_forward_payload_header":`+strconv.FormatBool(padded)), "")
 		for spaces := range 3 {
 			claims := `{"iss":"me"}` + strings.Repeat(" ", spaces)
-			x := New("GET", "/", bearerHeader(w.sign(t, "HS256", claims)))
+			x := New("GET", "/", bearerHeader(w.Sign(t, "HS256", claims)))
 			f.Request(x)
 			if got, _ := x.Request.Get("x-all"); got != encoding.EncodeToString([]byte(claims)) {
 				t.Errorf("padded = %t: x-all = %q, want the encoded claims", padded, got)
@@ -317,7 +283,7 @@ func TestClaimHeaderValueValidation(t *testing.T) {
 		`"a b\tc~é"`: "a b\tc~é", `0`: "0", `1234`: "1234", `0.5`: "0.500000", `-1`: "-1.000000", `false`: "false",
 		`""`: none, `null`: none, `"a\u001f"`: invalid, `"a\u007f"`: invalid,
 	} {
-		x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me","a":`+claim+`}`)))
+		x := New("GET", "/", bearerHeader(w.Sign(t, "HS256", `{"iss":"me","a":`+claim+`}`)))
 		got := runFilter(f, x)
 		if value, ok := x.Request.Get("x-a"); ok {
 			got += value
@@ -336,26 +302,8 @@ func TestClaimForReservedHeaderIsDropped(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	f := w.buildFilter(t,
 		w.hmacProviderJSON(t, "me", `,"claim_to_headers":[{"header_name":"host","claim_name":"iss"}]`), "")
-	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me"}`)))
+	x := New("GET", "/", bearerHeader(w.Sign(t, "HS256", `{"iss":"me"}`)))
 	if got := runFilter(f, x); got != "" || x.Request.Fields.Len() != 0 {
 		t.Errorf("reply = %q, with %d headers, want no reply and no headers", got, x.Request.Fields.Len())
-	}
-}
-
-// TestSpaceDelimitedClaimsBecomeLists verifies that a claim named in
-// space_delimited_claims, such as "x y", appears to authorization policies as
-// the list [x y]. Other claims must not be split. The parsed token must stay
-// unchanged, because claims are also copied from it to headers.
-func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
-	token, s := parseToken(sharedTestIssuer().sign(t, "HS256", `{"a":"x  y","b":"z","n":1,"other":"x y"}`))
-	if s != statusValid {
-		t.Fatalf("parseToken() status = %v, want valid", s)
-	}
-	f := claimForwarding{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
-	if got := fmt.Sprint(f.splitSpaceDelimitedClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
-		t.Errorf("claims = %s, want map[a:[x y] b:[z] n:1 other:x y]", got)
-	}
-	if got := fmt.Sprint(token.claims.AsMap()); got != "map[a:x  y b:z n:1 other:x y]" {
-		t.Errorf("cached claims = %s, want them unsplit", got)
 	}
 }

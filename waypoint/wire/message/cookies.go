@@ -3,6 +3,7 @@ package message
 import (
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
@@ -10,30 +11,13 @@ import (
 // quotes. ambiguous reports whether the cookie also has a different value, and
 // ok whether it is present.
 func (h *Head) Cookie(name string) (value string, ambiguous, ok bool) {
+	var m httpsyntax.Match
 	for i := range h.Fields.Len() {
-		f := h.Fields.At(i)
-		if f.WellKnownID != header.Cookie {
-			continue
-		}
-		for rest := f.Value; rest != ""; {
-			var pair string
-			pair, rest, _ = strings.Cut(rest, ";")
-			k, v, is := strings.Cut(pair, "=")
-			if !is || strings.TrimSpace(k) != name {
-				continue
-			}
-			v = strings.TrimSpace(v)
-			if len(v) >= 2 && v[0] == '"' && v[len(v)-1] == '"' {
-				v = v[1 : len(v)-1]
-			}
-			if ok && v != value {
-				return value, true, true
-			}
-			value = v
-			ok = true
+		if f := h.Fields.At(i); f.WellKnownID == header.Cookie {
+			m.AddCookies(f.Value, name)
 		}
 	}
-	return value, false, ok
+	return m.Value, m.Ambiguous, m.Found
 }
 
 // DelCookie removes all values of the named cookie. Other cookies keep the form

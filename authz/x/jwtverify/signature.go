@@ -1,4 +1,4 @@
-package jwtauthn
+package jwtverify
 
 import (
 	"crypto"
@@ -38,14 +38,14 @@ var algorithms = map[string]algorithm{
 }
 
 // verifySignature checks the signature of t against the keys in s. It returns
-// statusValid if a key verifies the signature, statusUnknownKey if no key
-// matches the token's kid and alg, and statusVerificationFailed otherwise.
-func (s *keySet) verifySignature(t *parsedToken) verifyStatus {
+// StatusValid if a key verifies the signature, StatusUnknownKey if no key
+// matches the token's kid and alg, and StatusVerificationFailed otherwise.
+func (s *KeySet) verifySignature(t *parsedToken) Status {
 	a := algorithms[t.alg]
 	// The crit parameter lists extensions that a verifier must understand, and
 	// the filter implements none.
 	critical := t.header.Fields["crit"] != nil
-	status := statusUnknownKey
+	status := StatusUnknownKey
 	for i := range s.keys {
 		k := &s.keys[i]
 		if !k.matchesToken(t) {
@@ -54,9 +54,9 @@ func (s *keySet) verifySignature(t *parsedToken) verifyStatus {
 		// Never use an algorithm with a key of a different type. If a public
 		// key were used as an HMAC secret, any client could forge tokens.
 		if !critical && k.keyType == a.keyType && a.verify(k.keyMaterial, []byte(t.signedText), t.signature) {
-			return statusValid
+			return StatusValid
 		}
-		status = statusVerificationFailed
+		status = StatusVerificationFailed
 	}
 	return status
 }

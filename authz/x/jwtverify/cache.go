@@ -1,37 +1,30 @@
-package jwtauthn
+package jwtverify
 
 import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
-	"time"
-	"weak"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// sharedJWTCaches holds the state that all JWT filters share and that outlives
-// a configuration: fetched keys and verified tokens.
-type sharedJWTCaches struct {
-	clusterManager *cluster.Manager
-	outages        *callout.OutageTracker
-	tokenCache     tokenCache
-	// providerIDCounter counts the compiled providers, and so gives each one a
-	// unique ID.
-	providerIDCounter atomic.Uint64
-
-	fetchersByJWKSSource filter.WeakMap[jwksSource, jwksFetcher]
+// A Cache holds the verified tokens of any number of filters, up to a total of
+// 8 MiB. It is safe for concurrent use.
+type Cache struct {
+	tokens         tokenCache
+	lastProviderID atomic.Uint64
 
 	log           *slog.Logger
 	warnedIssuers sync.Map // the issuers that warnShortSecret has logged
 }
 
+// NewCache returns an empty cache. Its filters log weak keys to log.
+func NewCache(log *slog.Logger) *Cache { return &Cache{log: log} }
+
 // warnShortSecret logs a warning, once per issuer, if keys has a short HMAC
 // secret. Envoy accepts such a secret, so the filter does too, but anyone who
 // holds a token can test guesses offline.
-func (c *sharedJWTCaches) warnShortSecret(issuer string, keys *keySet) {
+func (c *Cache) warnShortSecret(issuer string, keys *KeySet) {
 	length, required := keys.shortSecret()
 	if length == 0 {
 		return
@@ -40,31 +33,6 @@ func (c *sharedJWTCaches) warnShortSecret(issuer string, keys *keySet) {
 		c.log.Warn("JWKS has a short HMAC secret, which may be guessed from a token; use a longer secret",
 			"issuer", issuer, "bytes", length, "recommended_bytes", required)
 	}
-}
-
-// fetcherFor returns the shared JWKS fetcher for s, creating it if necessary.
-// With async_fetch, a new fetcher starts fetching immediately.
-func (c *sharedJWTCaches) fetcherFor(s jwksSource) *jwksFetcher {
-	f, _ := c.fetchersByJWKSSource.GetOrCreate(s, func() (*jwksFetcher, error) {
-		r := &jwksFetcher{jwksSource: s, clusters: c.clusterManager, outages: c.outages}
-		if s.asyncFetch {
-			r.scheduleFetch(0)
-		}
-		return r, nil
-	})
-	return f
-}
-
-// scheduleFetch starts a JWKS fetch after the delay d. The timer holds only a
-// weak pointer to f. If no filter uses f any more and it is garbage collected,
-// the fetch does not happen.
-func (f *jwksFetcher) scheduleFetch(d time.Duration) {
-	p := weak.Make(f)
-	time.AfterFunc(d, func() {
-		if r := p.Value(); r != nil {
-			r.startFetch(time.Now(), nil)
-		}
-	})
 }
 
 // maxTokenCacheBytes limits the size of the cache of verified tokens. It is
@@ -80,7 +48,7 @@ const maxTokenCacheBytes = 8 << 20
 // map again.
 type tokenCache struct {
 	mu                                    sync.RWMutex
-	currentGeneration, previousGeneration map[tokenCacheKey]*verifiedToken
+	currentGeneration, previousGeneration map[tokenCacheKey]*VerifiedToken
 	currentBytes                          int
 }
 
@@ -91,7 +59,7 @@ type tokenCacheKey struct {
 	rawToken   string
 }
 
-func (c *tokenCache) get(provider uint64, text string) *verifiedToken {
+func (c *tokenCache) get(provider uint64, text string) *VerifiedToken {
 	k := tokenCacheKey{provider, text}
 	c.mu.RLock()
 	a := c.currentGeneration[k]
@@ -106,7 +74,7 @@ func (c *tokenCache) get(provider uint64, text string) *verifiedToken {
 	return a
 }
 
-func (c *tokenCache) put(provider uint64, a *verifiedToken) {
+func (c *tokenCache) put(provider uint64, a *VerifiedToken) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := tokenCacheKey{provider, a.rawToken}
@@ -116,9 +84,36 @@ func (c *tokenCache) put(provider uint64, a *verifiedToken) {
 	}
 	if c.currentGeneration == nil || c.currentBytes+a.sizeBytes > maxTokenCacheBytes/2 {
 		c.previousGeneration = c.currentGeneration
-		c.currentGeneration = map[tokenCacheKey]*verifiedToken{}
+		c.currentGeneration = map[tokenCacheKey]*VerifiedToken{}
 		c.currentBytes = 0
 	}
 	c.currentGeneration[k] = a
 	c.currentBytes += a.sizeBytes
+}
+
+const (
+	// tokenOverheadBytes is the approximate memory that a cached token uses in
+	// addition to its string. valueOverheadBytes is the approximate overhead of
+	// each claim value.
+	tokenOverheadBytes = 512
+	valueOverheadBytes = 160
+)
+
+// estimateValueSize returns the approximate number of bytes that v occupies in
+// memory.
+func estimateValueSize(v *structpb.Value) int {
+	n := valueOverheadBytes
+	switch v := v.GetKind().(type) {
+	case *structpb.Value_StringValue:
+		n += len(v.StringValue)
+	case *structpb.Value_ListValue:
+		for _, e := range v.ListValue.GetValues() {
+			n += estimateValueSize(e)
+		}
+	case *structpb.Value_StructValue:
+		for k, e := range v.StructValue.GetFields() {
+			n += len(k) + estimateValueSize(e)
+		}
+	}
+	return n
 }

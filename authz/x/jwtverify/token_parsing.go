@@ -1,4 +1,4 @@
-package jwtauthn
+package jwtverify
 
 import (
 	"encoding/base64"
@@ -37,70 +37,70 @@ type registeredClaims struct {
 
 // parseToken parses a JWT without verifying it. It follows Envoy's parser, so
 // that a malformed token gets the same status.
-func parseToken(text string) (*parsedToken, verifyStatus) {
+func parseToken(text string) (*parsedToken, Status) {
 	first, rest, _ := strings.Cut(text, ".")
 	second, third, _ := strings.Cut(rest, ".")
 	if first == "" || second == "" || third == "" || strings.Contains(third, ".") {
-		return nil, statusBadFormat
+		return nil, StatusBadFormat
 	}
 	t := &parsedToken{rawToken: text, encodedPayload: second}
 	header, ok := decodeTokenSegment(first)
 	if !ok {
-		return nil, statusBadHeaderBase64
+		return nil, StatusBadHeaderBase64
 	}
 	if t.header, ok = parseJSONObject(header); !ok {
-		return nil, statusBadHeaderJSON
+		return nil, StatusBadHeaderJSON
 	}
 	t.alg, ok = stringField(t.header, "alg")
 	switch {
 	case !ok || t.header.Fields["alg"] == nil:
-		return nil, statusBadAlg
+		return nil, StatusBadAlg
 	case algorithms[t.alg].keyType == "":
-		return nil, statusUnknownAlg
+		return nil, StatusUnknownAlg
 	}
 	if t.kid, ok = stringField(t.header, "kid"); !ok {
-		return nil, statusBadKid
+		return nil, StatusBadKid
 	}
 	claims, ok := decodeTokenSegment(second)
 	if !ok {
-		return nil, statusBadPayloadBase64
+		return nil, StatusBadPayloadBase64
 	}
 	if t.claims, ok = parseJSONObject(claims); !ok {
-		return nil, statusBadPayloadJSON
+		return nil, StatusBadPayloadJSON
 	}
-	if s := t.parseRegisteredClaims(); s != statusValid {
+	if s := t.parseRegisteredClaims(); s != StatusValid {
 		return nil, s
 	}
 	if t.signature, ok = decodeTokenSegment(third); !ok {
-		return nil, statusBadSignatureBase64
+		return nil, StatusBadSignatureBase64
 	}
 	t.signedText = text[:len(first)+len(".")+len(second)]
-	return t, statusValid
+	return t, StatusValid
 }
 
 // parseRegisteredClaims checks the types of the standard claims in t.claims and
 // fills in t.registeredClaims.
-func (t *parsedToken) parseRegisteredClaims() verifyStatus {
+func (t *parsedToken) parseRegisteredClaims() Status {
 	var ok bool
 	if t.issuer, ok = stringField(t.claims, "iss"); !ok {
-		return statusBadIss
+		return StatusBadIss
 	}
 	if t.subject, ok = stringField(t.claims, "sub"); !ok {
-		return statusBadSub
+		return StatusBadSub
 	}
-	if _, s := unixTimeField(t.claims, "iat", statusBadIat, statusIatOutOfRange); s != statusValid {
+	if _, s := unixTimeField(t.claims, "iat", StatusBadIat, StatusIatOutOfRange); s != StatusValid {
 		return s
 	}
-	var s verifyStatus
-	if t.notBefore, s = unixTimeField(t.claims, "nbf", statusBadNbf, statusNbfOutOfRange); s != statusValid {
+	var s Status
+	if t.notBefore, s = unixTimeField(t.claims, "nbf", StatusBadNbf, StatusNbfOutOfRange); s != StatusValid {
 		return s
 	}
-	if t.expiresAt, s = unixTimeField(t.claims, "exp", statusBadExp, statusExpOutOfRange); s != statusValid {
+	if t.expiresAt, s = unixTimeField(t.claims, "exp", StatusBadExp, StatusExpOutOfRange); s != StatusValid {
 		return s
 	}
 	t.hasExpiry = t.claims.Fields["exp"] != nil
 	if _, ok = stringField(t.claims, "jti"); !ok {
-		return statusBadJti
+		return StatusBadJti
 	}
 	switch aud := t.claims.Fields["aud"]; kind := aud.GetKind().(type) {
 	case nil:
@@ -110,26 +110,26 @@ func (t *parsedToken) parseRegisteredClaims() verifyStatus {
 		for _, v := range kind.ListValue.GetValues() {
 			s, ok := v.GetKind().(*structpb.Value_StringValue)
 			if !ok {
-				return statusBadAud
+				return StatusBadAud
 			}
 			t.audiences = append(t.audiences, s.StringValue)
 		}
 	default:
-		return statusBadAud
+		return StatusBadAud
 	}
-	return statusValid
+	return StatusValid
 }
 
 // checkValidityPeriod checks the token's nbf and exp claims against now, which
 // is in Unix seconds. It tolerates a clock skew of skew seconds.
-func (c *registeredClaims) checkValidityPeriod(now, skew uint64) verifyStatus {
+func (c *registeredClaims) checkValidityPeriod(now, skew uint64) Status {
 	if jwtrule.Premature(c.notBefore, now, skew) {
-		return statusNotYetValid
+		return StatusNotYetValid
 	}
 	if c.hasExpiry && jwtrule.Expired(c.expiresAt, now, skew) {
-		return statusExpired
+		return StatusExpired
 	}
-	return statusValid
+	return StatusValid
 }
 
 // asciiWhitespace holds the characters that Envoy's base64 decoder skips.
@@ -200,16 +200,16 @@ func stringField(s *structpb.Struct, name string) (string, bool) {
 // seconds, or 0 if the claim is absent. It returns notNumberStatus if the claim
 // is not a number, and outOfRangeStatus if the number is negative or too large.
 func unixTimeField(
-	s *structpb.Struct, name string, notNumberStatus, outOfRangeStatus verifyStatus,
-) (uint64, verifyStatus) {
+	s *structpb.Struct, name string, notNumberStatus, outOfRangeStatus Status,
+) (uint64, Status) {
 	switch v := s.GetFields()[name].GetKind().(type) {
 	case nil:
-		return 0, statusValid
+		return 0, StatusValid
 	case *structpb.Value_NumberValue:
 		if v.NumberValue < 0 || v.NumberValue >= math.MaxUint64 {
 			return 0, outOfRangeStatus
 		}
-		return uint64(v.NumberValue), statusValid
+		return uint64(v.NumberValue), StatusValid
 	}
 	return 0, notNumberStatus
 }

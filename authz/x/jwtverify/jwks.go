@@ -1,4 +1,4 @@
-package jwtauthn
+package jwtverify
 
 import (
 	"bytes"
@@ -7,6 +7,7 @@ import (
 	"crypto/ed25519"
 	"crypto/elliptic"
 	"crypto/rsa"
+	"crypto/sha256"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -26,8 +27,15 @@ var curvesByName = map[string]elliptic.Curve{
 	"P-256": elliptic.P256(), "P-384": elliptic.P384(), "P-521": elliptic.P521(),
 }
 
-// A keySet is a parsed JWKS. It is immutable and has at least one key.
-type keySet struct{ keys []verificationKey }
+// A KeySet is a parsed JWKS. It is immutable. The zero value has no keys.
+type KeySet struct {
+	keys   []verificationKey
+	digest [sha256.Size]byte // of the JWKS
+}
+
+// ErrNoValidKey means that a JWKS is well-formed, but has no key that can verify
+// a token.
+var ErrNoValidKey = errors.New("no valid key")
 
 type verificationKey struct {
 	keyID, alg string // an empty value matches any token
@@ -45,23 +53,23 @@ func (k *verificationKey) matchesToken(t *parsedToken) bool {
 	return (t.kid == "" || k.keyID == "" || k.keyID == t.kid) && (k.alg == "" || k.alg == t.alg)
 }
 
-// parseJWKS parses a JWKS, or a JSON object that maps key IDs to PEM
+// ParseJWKS parses a JWKS, or a JSON object that maps key IDs to PEM
 // certificates. As in Envoy, an unsupported or invalid key in a JWKS is
 // skipped, provided that at least one valid key remains.
-func parseJWKS(text []byte) (*keySet, error) {
+func ParseJWKS(text []byte) (*KeySet, error) {
 	doc, ok := parseJSONObject(text)
 	if !ok {
 		return nil, errors.New("not a JSON object")
 	}
+	set := &KeySet{digest: sha256.Sum256(text)}
 	field, ok := doc.Fields["keys"]
 	if !ok {
-		return parseCertificateMap(doc)
+		return parseCertificateMap(set, doc)
 	}
 	list, ok := field.GetKind().(*structpb.Value_ListValue)
 	if !ok {
 		return nil, errors.New("[keys] is not an array")
 	}
-	set := &keySet{}
 	var errs []error
 	for i, v := range list.ListValue.GetValues() {
 		k, err := parseJWK(v.GetStructValue())
@@ -72,7 +80,7 @@ func parseJWKS(text []byte) (*keySet, error) {
 		set.keys = append(set.keys, k)
 	}
 	if len(set.keys) == 0 {
-		return nil, errors.Join(append([]error{errors.New("no valid key")}, errs...)...)
+		return nil, errors.Join(append([]error{ErrNoValidKey}, errs...)...)
 	}
 	return set, nil
 }
@@ -174,11 +182,10 @@ func parseEd25519Key(s *structpb.Struct) (ed25519.PublicKey, error) {
 	return x, err
 }
 
-// parseCertificateMap parses keys in the format that Google publishes for its
-// service accounts, which maps key IDs to PEM certificates. All certificates
-// must have RSA keys.
-func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
-	set := &keySet{}
+// parseCertificateMap adds the keys of doc to set, and returns set. doc is in the
+// format that Google publishes for its service accounts, which maps key IDs to
+// PEM certificates. All certificates must have RSA keys.
+func parseCertificateMap(set *KeySet, doc *structpb.Struct) (*KeySet, error) {
 	for id, v := range doc.Fields {
 		block, _ := pem.Decode([]byte(v.GetStringValue()))
 		if id == "" || block == nil || block.Type != "CERTIFICATE" {
@@ -203,7 +210,7 @@ func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
 // shortSecret returns the length of the first HMAC secret in s that is shorter
 // than RFC 7518 requires, and the required length. Both are in bytes. It
 // returns zeros if there is no such secret.
-func (s *keySet) shortSecret() (length, required int) {
+func (s *KeySet) shortSecret() (length, required int) {
 	for _, k := range s.keys {
 		secret, ok := k.keyMaterial.(hmacSecret)
 		if !ok {

@@ -1,4 +1,4 @@
-package jwtauthn
+package jwtverify
 
 import (
 	"crypto/rsa"
@@ -27,11 +27,14 @@ const (
 	forgeablePlaceholderModulusSHA256 = "66323c4fb9153e4ba06300e3827d366d2bb05880dbf8dd5f41d4c12e8c4edf2a"
 )
 
-// describeIstiodFetchFailure returns an explanation if s is the placeholder
+// DescribeIstiodFetchFailure returns an explanation if s is the placeholder
 // that istiod sends for keys that it could not fetch. The explanation includes
 // the JWKS URL if istiod provided it. For a real key set,
-// describeIstiodFetchFailure returns "".
-func (s *keySet) describeIstiodFetchFailure() string {
+// DescribeIstiodFetchFailure returns "".
+func (s *KeySet) DescribeIstiodFetchFailure() string {
+	if len(s.keys) == 0 {
+		return ""
+	}
 	k, isRSA := s.keys[0].keyMaterial.(*rsa.PublicKey)
 	if !isRSA || !isIstiodPlaceholder(k) {
 		return ""

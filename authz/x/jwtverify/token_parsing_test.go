@@ -1,0 +1,56 @@
+package jwtverify
+
+import (
+	"encoding/base64"
+	"testing"
+)
+
+// TestMalformedSegmentsHaveDistinctStatuses verifies that each malformed
+// segment of a token has a distinct status.
+func TestMalformedSegmentsHaveDistinctStatuses(t *testing.T) {
+	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
+	header, claims := encode(`{"alg":"RS256"}`), encode(`{}`)
+	for text, want := range map[string]Status{
+		header + "." + claims + ".AA":              StatusValid,
+		header + "." + claims + ".AA==":            StatusValid,
+		"." + claims + ".AA":                       StatusBadFormat,
+		header + "..AA":                            StatusBadFormat,
+		header + "." + claims + ".":                StatusBadFormat,
+		encode(`{"alg":1}`) + "." + claims + ".AA": StatusBadAlg,
+		header + ".!.AA":                           StatusBadPayloadBase64,
+		header + "." + claims + ".A===":            StatusBadSignatureBase64,
+		header + "." + claims + ".AAAAA===":        StatusBadSignatureBase64,
+	} {
+		if _, got := parseToken(text); got != want {
+			t.Errorf("parseToken(%s) status = %v, want %v", text, got, want)
+		}
+	}
+}
+
+// TestJSONDepth verifies that only open brackets outside of strings add to the
+// depth.
+func TestJSONDepth(t *testing.T) {
+	for text, want := range map[string]int{
+		`1`: 0, `{}`: 1, `[[],[],[]]`: 2, `[{},{},{}]`: 2, `[[[]],[]]`: 3, `[1,[2,[3]]]`: 3,
+		`["[[{{"]`: 1, `["]]",[]]`: 2, `["\"[["]`: 1, `["\\",[]]`: 2, `["a",[]]`: 2, `["",[]]`: 2,
+	} {
+		if got := jsonDepth([]byte(text)); got != want {
+			t.Errorf("jsonDepth(%s) = %d, want %d", text, got, want)
+		}
+	}
+}
+
+// TestTokenSegmentBase64Decoding verifies which base64url encodings are
+// accepted for the segments of a token.
+func TestTokenSegmentBase64Decoding(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "", "YQ": "a", "YQ==": "a", "YWI=": "ab", "YWJj": "abc", "Y Q\n==": "a", "_-8": "\xff\xef",
+		"YQ=": "none", "YWJjZA====": "none", "YWJj====": "none", "YQ===": "none", "/+8": "none",
+		"Y": "none", "YQ=a": "none",
+	} {
+		got, ok := decodeTokenSegment(text)
+		if ok != (want != "none") || (ok && string(got) != want) {
+			t.Errorf("decodeTokenSegment(%q) = %q, %t, want %q", text, got, ok, want)
+		}
+	}
+}
