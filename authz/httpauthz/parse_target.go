@@ -100,7 +100,7 @@ func (o *Options) readPath(r *http.Request, u *url.URL) (routerPaths, *requestEr
 	if !ok {
 		return routerPaths{}, badRequestf("the path %q contains a NUL byte", redact.Path(sent))
 	}
-	paths := routerPaths{normalized: path}
+	paths := routerPaths{normalized: path, keepsSlashes: o.KeepEscapedSlashes}
 	if path != "*" && (!paths.addDecoded() || !paths.addReceived(r, u)) {
 		return routerPaths{}, badRequestf("the path is ambiguous and cannot be checked because it contains a NUL byte or is longer than %d bytes",
 			pathnorm.MaxAmbiguousBytes)

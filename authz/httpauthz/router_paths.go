@@ -18,6 +18,16 @@ import (
 type routerPaths struct {
 	normalized string // the path as a waypoint normalizes it
 	others     []string
+	// keepsSlashes is [Options].KeepEscapedSlashes.
+	keepsSlashes bool
+}
+
+// decode is like [pathnorm.Decode], but leaves "%2F" if the router does.
+func (p *routerPaths) decode(text string) string {
+	if p.keepsSlashes {
+		text = slashProtector.Replace(text)
+	}
+	return pathnorm.Decode(text)
 }
 
 // addDecoded adds the normalized path as a router behind the middleware decodes it, and as
@@ -30,12 +40,12 @@ func (p *routerPaths) addDecoded() bool {
 	if len(p.normalized) > pathnorm.MaxAmbiguousBytes {
 		return false
 	}
-	decoded := pathnorm.Decode(p.normalized)
+	decoded := p.decode(p.normalized)
 	asURL := decoded
 	if i := strings.IndexAny(decoded, "?#"); i >= 0 {
 		asURL = decoded[:i]
 	}
-	for _, text := range []string{decoded, pathnorm.Decode(asURL)} {
+	for _, text := range []string{decoded, p.decode(asURL)} {
 		resolved, _, ok := pathnorm.Normalize(decodedPathEscaper.Replace(text), pathnorm.DecodeAndMergeSlashes)
 		if !ok {
 			return false
@@ -69,7 +79,7 @@ func (p *routerPaths) addReceived(r *http.Request, u *url.URL) bool {
 		literal := normalizeSpelling(decodedPathEscaper.Replace(escaped))
 		p.add(strings.ReplaceAll(literal, "%25", "%"))
 		p.add(normalizeSpelling(escaped))
-		for _, decoded := range withCleanedPath(pathnorm.Decode(escaped)) {
+		for _, decoded := range withCleanedPath(p.decode(escaped)) {
 			p.add(normalizeSpelling(decodedPathEscaper.Replace(decoded)))
 		}
 	}
@@ -85,6 +95,9 @@ func (p *routerPaths) addAll(prefix string, from routerPaths) {
 }
 
 func (p *routerPaths) add(other string) {
+	if p.keepsSlashes {
+		other = slashRestorer.Replace(other)
+	}
 	// Brackets are the only characters that normalization leaves unescaped and
 	// that no wildcard of a template matches, so keep the client's spelling.
 	if !strings.ContainsAny(p.normalized, "[]") {
@@ -101,6 +114,8 @@ var (
 	decodedPathEscaper = strings.NewReplacer("%", "%25", "?", "%3F")
 	bracketEscaper     = strings.NewReplacer("[", "%5B", "]", "%5D")
 	tildeDecoder       = strings.NewReplacer("%7E", "~", "%7e", "~")
+	slashProtector     = strings.NewReplacer("%2F", "%252F", "%2f", "%252f")
+	slashRestorer      = strings.NewReplacer("%252F", "%2F", "%252f", "%2f")
 	segmentProtector   = strings.NewReplacer("/", "/x", `\`, "%5C")
 )
 
