@@ -57,7 +57,7 @@ func TestKeptSlashSatisfiesOnlyItsWildcard(t *testing.T) {
 func TestKeptSlashStillNeedsGrantForSplitSegment(t *testing.T) {
 	r := readingRequest("cart", "/appa%2Fb")
 	r.KeepEscapedSlashes = true
-	r.Rewrite = PrefixRewrite{"/app", "/"}
+	r.Rewrite = PrefixRewrite{Prefix: "/app", Replacement: "/"}
 	checkReading(t, Allow, pathClauses("/{*}"), r, &Reading{Path: "/app/a%2Fb", Cause: CauseRewrite})
 	checkReading(t, Allow, pathClauses("/{*} /app/{*}"), r, nil)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/notation"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 )
 
 // A Reading is an interpretation of a request that differs from what the client sent,
@@ -21,6 +22,12 @@ type Reading struct {
 	// of that peer, if it has one. They are set only for [CauseCallerAddress].
 	CallerIP netip.Addr `json:"callerIP,omitzero"`
 	Caller   string     `json:"caller,omitempty"`
+	// Remedies holds the fewest remedies with which the whole [Chain] allows the request.
+	// It is zero if there are none.
+	Remedies Remedies `json:"remedies,omitzero"`
+	// Sent is the normalized path without the query. It is set only if a rule that spells
+	// its escaped slashes can replace [KeepSlashes].
+	Sent string `json:"sent,omitempty"`
 }
 
 // A ReadingCause says why a [Reading] was evaluated.
@@ -42,8 +49,20 @@ const (
 )
 
 // String returns a phrase that can precede the reason of a denial, such as `a backend
-// may read the path as "/admin"`. It quotes r.Path and r.Host unchanged.
+// may read the path as "/admin"`. It quotes r.Path and r.Host unchanged. If a setting
+// of the proxy would allow the request, the phrase ends with that advice.
 func (r Reading) String() string {
+	var advice []string
+	if r.Remedies&TrustGateway != 0 {
+		advice = append(advice, notation.GatewayAdvice(proxysetting.TrustedGateways))
+	}
+	if text := notation.SlashAdvice(r.Sent, r.Remedies&KeepSlashes != 0); text != "" {
+		advice = append(advice, text)
+	}
+	return notation.WithAdvice(r.describe(), advice)
+}
+
+func (r Reading) describe() string {
 	switch {
 	case r.Cause == CausePathLimit:
 		return fmt.Sprintf("the path exceeds the limit for ambiguous paths (%d bytes and %d readings)",
@@ -53,14 +72,11 @@ func (r Reading) String() string {
 		if r.Caller != "" {
 			caller = strings.TrimPrefix(r.Caller, istioname.Scheme) + " at " + caller
 		}
-		return "the caller " + caller + " is not a known gateway, so its own address must be allowed too" +
-			" (if it is an ingress proxy, list it and your other gateways in GOWAYPOINT_TRUSTED_GATEWAYS)"
+		return "the caller " + caller + " is not a known gateway, so its own address must be allowed too"
 	case r.Cause == CauseRewrite && r.Path == "":
 		return `a ".." in the path leaves the prefix to which the route rewrites it`
 	case r.Cause == CauseRewrite:
 		return notation.Reading(r.Path, r.Host) + ", because the route rewrites its prefix"
-	case r.Cause == CauseEscapedSlash:
-		return notation.Reading(r.Path, r.Host) + " (to allow the escaped slash, use {**}, or allow the decoded path too)"
 	}
 	return notation.Reading(r.Path, r.Host)
 }

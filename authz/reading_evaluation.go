@@ -264,8 +264,8 @@ func (s *PolicySet) searchOneReading(e *requestEvaluator) int {
 	return s.search(e)
 }
 
-// blameEscapedSlash sets the cause of e.reading, which is restricted, if a wider wildcard
-// would let it pass.
+// blameEscapedSlash sets the cause of e.reading, which is restricted, if it would pass
+// without a grant of its own.
 func (s *PolicySet) blameEscapedSlash(e *requestEvaluator) {
 	denied := e.reading
 	if !denied.DecodesSlashes || denied.Climbs || denied.cause != "" || !s.grantsByPath {

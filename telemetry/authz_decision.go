@@ -27,6 +27,9 @@ type Verdict struct {
 	// explain", quoted for a POSIX shell. It is set only in that request's own copy
 	// of the Verdict, which keeps the Record of every other request small.
 	ExplainArgs string
+	// LiftedBy names the settings of the proxy with which the policies would allow a
+	// denied request, separated by commas. It is set like ExplainArgs.
+	LiftedBy string
 }
 
 // NoPolicy is the value of Verdict.Policy when no policy matched. Envoy uses

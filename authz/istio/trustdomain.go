@@ -9,21 +9,26 @@ import (
 // mesh's own trust domain regardless of its actual name.
 const defaultTrustDomain = "cluster.local"
 
-// expandAliases replaces each principal in one of the mesh's trust domains with
+func (t *ruleTranslator) expandAliases(principals []string) []string {
+	return ExpandAliases(principals, t.target.TrustDomains)
+}
+
+// ExpandAliases replaces each principal in one of the mesh's trust domains with
 // one principal for each of those domains. A principal is left unchanged if its
 // trust domain is "*" or belongs to another mesh, or if it does not have the
-// form trustdomain/ns/namespace/sa/account.
-func (t *ruleTranslator) expandAliases(principals []string) []string {
+// form trustdomain/ns/namespace/sa/account. domains holds the mesh's trust domain
+// and its aliases.
+func ExpandAliases(principals, domains []string) []string {
 	var out []string
 	for _, p := range principals {
 		td, rest, _ := strings.Cut(p, "/")
 		if strings.Count(p, "/") != 4 || td == "*" ||
-			(td != defaultTrustDomain && !matchesAnyTrustDomain(td, t.target.TrustDomains)) {
+			(td != defaultTrustDomain && !matchesAnyTrustDomain(td, domains)) {
 			out = append(out, p)
 			continue
 		}
 		var own []string
-		for _, alias := range t.target.TrustDomains {
+		for _, alias := range domains {
 			name := alias + "/" + rest
 			if matchesSuffixPattern(alias, td) { // "*-domain" already covers this alias
 				name = p

@@ -16,6 +16,7 @@ func (t TopResponse) Plus(other *TopResponse) *TopResponse {
 	t.Connections = connectionCounting.sum(t.Connections, other.Connections)
 	t.Decisions = decisionCounting.sum(t.Decisions, other.Decisions)
 	t.Unmatched = unmatchedCounting.sum(t.Unmatched, other.Unmatched)
+	t.LiftableDenials = liftableCounting.sum(t.LiftableDenials, other.LiftableDenials)
 	for i, list := range t.failureLists() {
 		*list = failureCounting.sum(*list, *other.failureLists()[i])
 		slices.SortStableFunc(*list, func(a, b diagnosis.FailureCount) int {
@@ -35,6 +36,7 @@ func (t TopResponse) Minus(earlier *TopResponse) *TopResponse {
 	}
 	t.Connections = connectionCounting.difference(t.Connections, earlier.Connections)
 	t.Unmatched = unmatchedCounting.difference(t.Unmatched, earlier.Unmatched)
+	t.LiftableDenials = liftableCounting.difference(t.LiftableDenials, earlier.LiftableDenials)
 	t.Decisions = decisionCounting.difference(t.Decisions, earlier.Decisions)
 	for i, list := range t.failureLists() {
 		*list = failureCounting.difference(*list, *earlier.failureLists()[i])
@@ -144,6 +146,21 @@ var unmatchedCounting = counting[diagnosis.UnmatchedCount, string]{
 		return e
 	},
 	minus: func(e, earlier diagnosis.UnmatchedCount) diagnosis.UnmatchedCount {
+		e.Denials = increase(e.Denials, earlier.Denials)
+		return e
+	},
+}
+
+var liftableCounting = counting[diagnosis.LiftableCount, [3]string]{
+	key: diagnosis.LiftableCount.Key,
+	plus: func(e, earlier diagnosis.LiftableCount) diagnosis.LiftableCount {
+		if earlier.Last.After(e.Last) { // keep the latest example
+			e, earlier = earlier, e
+		}
+		e.Denials += earlier.Denials
+		return e
+	},
+	minus: func(e, earlier diagnosis.LiftableCount) diagnosis.LiftableCount {
 		e.Denials = increase(e.Denials, earlier.Denials)
 		return e
 	},

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -20,8 +20,6 @@ const (
 	envMaxConnectionAge         = gowaypointEnvPrefix + "MAX_CONNECTION_AGE"
 	envMaxConnectionStreams     = gowaypointEnvPrefix + "MAX_CONNECTION_STREAMS" // a number
 	envConnectionLifetimeJitter = gowaypointEnvPrefix + "CONNECTION_JITTER"      // a percentage
-	// comma-separated identities.
-	envTrustedGateways = gowaypointEnvPrefix + "TRUSTED_GATEWAYS"
 	// Such as 127.0.0.1,169.254.10.0/24.
 	envDynamicDNSAllowedRanges = gowaypointEnvPrefix + "DYNAMIC_DNS_ALLOW"
 )
@@ -47,11 +45,8 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 	}
 	b.readWasmLimits(env)
 	b.DisableFailureLog = !env.getBool(envLogFailures, true)
-	for id := range strings.SplitSeq(env.vars[envTrustedGateways], ",") {
-		if id = istioname.TrimScheme(strings.TrimSpace(id)); id != "" {
-			b.TrustedGateways = append(b.TrustedGateways, id)
-		}
-	}
+	b.TrustedGateways = parseList(env, proxysetting.TrustedGateways, proxysetting.ParseGateways)
+	b.KeepEscapedSlashes = parseList(env, proxysetting.KeepEscapedSlashes, proxysetting.ParseServices)
 	b.readDynamicDNSRanges(env)
 	b.ConnectionLifetime = compiled.ConnectionLifetime{
 		Duration: nonNegativeOrDefault(env, envMaxConnectionAge, env.getDuration(envMaxConnectionAge, 0), 0),
@@ -60,6 +55,15 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 		Jitter: nonNegativeOrDefault(env, envConnectionLifetimeJitter,
 			env.getFloat(envConnectionLifetimeJitter, defaultLifetimeJitterPercent), defaultLifetimeJitterPercent),
 	}
+}
+
+// parseList returns the entries of the named variable, and reports the invalid ones.
+func parseList[T any](env envReader, name string, parse func(string) ([]T, []error)) []T {
+	list, mistakes := parse(env.vars[name])
+	for _, err := range mistakes {
+		env.settingReports.add(true, "env "+name, env.vars[name], err.Error()+"; the other entries still apply")
+	}
+	return list
 }
 
 // readWasmLimits reads the variables that restrict Wasm fetching in Istio's

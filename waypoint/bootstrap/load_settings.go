@@ -17,6 +17,7 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -101,6 +102,9 @@ type Bootstrap struct {
 	// TrustedGateways holds the comma-separated identities in
 	// GOWAYPOINT_TRUSTED_GATEWAYS. See waypoint.Config.TrustedGateways.
 	TrustedGateways compiled.IdentityPatterns
+	// KeepEscapedSlashes holds the Services in GOWAYPOINT_KEEP_ESCAPED_SLASHES. See
+	// waypoint.Config.KeepEscapedSlashes.
+	KeepEscapedSlashes []proxysetting.Service
 	// DynamicDNSAllowedRanges (GOWAYPOINT_DYNAMIC_DNS_ALLOW) and NodeIP
 	// (HOST_IP) determine which addresses a client-chosen host name may resolve
 	// to. NodeIP is invalid if HOST_IP is not set. See

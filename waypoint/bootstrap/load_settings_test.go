@@ -308,6 +308,20 @@ func loadWithEnv(t *testing.T, env string) *Bootstrap {
 	return b
 }
 
+func TestLoadReportsInvalidListEntries(t *testing.T) {
+	b := loadWithEnv(t, `PROXY_CONFIG={"proxyMetadata": {
+		"GOWAYPOINT_KEEP_ESCAPED_SLASHES": "shop/cart,\n cart.shop,", "GOWAYPOINT_TRUSTED_GATEWAYS": "ingress/nginx"}}`)
+	if got := fmt.Sprint(b.KeepEscapedSlashes); got != "[shop/cart]" || b.TrustedGateways == nil {
+		t.Errorf("the Services are %s and the gateways %q, want shop/cart and a list", got, b.TrustedGateways)
+	}
+	for _, entry := range []string{`"cart.shop"`, `"ingress/nginx"`} {
+		isWarning := func(r SettingReport) bool { return r.ShouldLogAsWarning && strings.Contains(r.Reason, entry) }
+		if !slices.ContainsFunc(b.UnsupportedSettings, isWarning) {
+			t.Errorf("the reports are %+v, want a warning about %s", b.UnsupportedSettings, entry)
+		}
+	}
+}
+
 func TestLoadParsesTrustedGateways(t *testing.T) {
 	for env, want := range map[string][]string{
 		"A=b":                              nil,

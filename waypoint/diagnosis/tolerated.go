@@ -32,8 +32,8 @@ func (e failOpenEvent) LogLine() (slog.Level, string, []slog.Attr) {
 }
 
 // Finish keeps the completed request or TCP session r among the recent requests
-// if it was denied or had a tolerated failure, and counts that failure or an
-// unmatched denial. Other unsuccessful requests are kept when they are diagnosed.
+// if it was denied or had a tolerated failure, and counts that failure or
+// denial. Other unsuccessful requests are kept when they are diagnosed.
 // Finish does nothing on a nil Log.
 func (l *Log) Finish(r *telemetry.Record) {
 	if l == nil {
@@ -43,6 +43,7 @@ func (l *Log) Finish(r *telemetry.Record) {
 		l.countTolerated(r, f)
 	}
 	l.unmatched.observe(r)
+	l.liftable.observe(r)
 	if r.Failure == nil && (r.Denied() || (r.Tolerated != nil && !IsApplicationError(r))) {
 		l.Recent.Add(r)
 	}

@@ -3,6 +3,7 @@ package exchange
 import (
 	"errors"
 	"io"
+	"iter"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -34,6 +35,16 @@ func (e *exchange) ClearRoute() {
 	e.fwd.route = nil
 	e.routed = false
 	e.weightedCluster = nil
+}
+
+func (e *exchange) LaterFilters() iter.Seq[filter.HTTPFilter] {
+	return func(yield func(filter.HTTPFilter) bool) {
+		for _, f := range e.hcm.Filters[e.filtersRun:] {
+			if !yield(f.HTTPFilter) {
+				return
+			}
+		}
+	}
 }
 
 func (e *exchange) OnAbort(f func()) bool { return e.fwd.deadlines.onAbort(f) }

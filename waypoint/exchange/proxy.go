@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
@@ -31,12 +32,13 @@ type Proxy struct {
 	LookupPeer func(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer
 	// NewRequestID returns a new request ID, which is a UUID.
 	NewRequestID func() string
-	// TrustedGateways lists the identities whose x-forwarded-for header is
-	// trusted. If it is nil, the header of any client names the client's address.
-	TrustedGateways compiled.IdentityPatterns
-	// LookupClient returns the workload with the given address, or nil if it is
-	// unknown. The field may be nil.
-	LookupClient func(addr netip.Addr) *telemetry.Peer
+	// KeepEscapedSlashes lists the Services whose backends keep "%2F" inside a segment.
+	KeepEscapedSlashes []proxysetting.Service
+	// LookupClient returns the workload that has the given address and identity, or nil
+	// if it is unknown. The field may be nil.
+	LookupClient func(addr netip.Addr, identity string) *telemetry.Peer
+	// gateways is set by SetTrustedGateways.
+	gateways atomic.Pointer[compiled.IdentityPatterns]
 	// NewTunnelHandler returns the handler for a CONNECT request that was
 	// routed to an internal listener, or nil if the tunnel has no destination.
 	// It is called before the response is sent. The handler may retain a but no

@@ -144,6 +144,7 @@ func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 		ForwardedByNonGateway: e.x.ForwardedByNonGateway,
 		UntrustedClientAddr:   e.x.UntrustedClientAddr,
 		IgnorePathParameters:  e.x.IgnorePathParameters,
+		KeepEscapedSlashes:    e.x.KeepEscapedSlashes,
 		HoldNotice:            current.HoldNotice,
 	}
 	e.recheck.checkedChain = chain

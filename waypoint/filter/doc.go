@@ -59,6 +59,7 @@
 package filter
 
 import (
+	"iter"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
@@ -166,6 +167,9 @@ type Callbacks interface {
 	// again. A filter calls it after changing an attribute that routes match
 	// on.
 	ClearRoute()
+	// LaterFilters yields the filters that follow the running one. Only Request may
+	// call it.
+	LaterFilters() iter.Seq[HTTPFilter]
 
 	// HasBody reports whether a body or trailers follow the headers that the
 	// filter is processing.

@@ -217,6 +217,7 @@ func TestResetClearsRequestFields(t *testing.T) {
 		Conn:                 &Conn{},
 		Response:             &message.Head{},
 		IgnorePathParameters: true,
+		KeepEscapedSlashes:   true,
 		UntrustedClientAddr:  netip.MustParseAddr("192.0.2.1"),
 	}
 	x.SetBodyBufferLimit(1)

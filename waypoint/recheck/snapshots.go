@@ -133,6 +133,7 @@ type FixedAttributes struct {
 	ForwardedByNonGateway bool
 	UntrustedClientAddr   netip.Addr
 	IgnorePathParameters  bool
+	KeepEscapedSlashes    bool
 	HoldNotice            string
 }
 
@@ -170,6 +171,7 @@ func (s *Snapshots) exchange(stages int, fixed FixedAttributes) *filter.Exchange
 		UntrustedClientAddr:   fixed.UntrustedClientAddr,
 		ForwardedByNonGateway: fixed.ForwardedByNonGateway,
 		IgnorePathParameters:  fixed.IgnorePathParameters,
+		KeepEscapedSlashes:    fixed.KeepEscapedSlashes,
 		Record: &telemetry.Record{
 			Start:                  time.Now(),
 			DownstreamRemote:       fixed.Remote,

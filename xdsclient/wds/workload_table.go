@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -58,6 +59,26 @@ func (t *Table) ByAddr(addr netip.Addr) *Workload {
 		return all[0]
 	}
 	return t.pickAmongWorkloadsSharingIP(all)
+}
+
+// ByCaller returns the workload with the IP address addr and the given SPIFFE ID, or nil if
+// there is none. Unlike [Table.ByAddr], it tells apart the workloads that share the
+// address of a node.
+func (t *Table) ByCaller(addr netip.Addr, identity string) *Workload {
+	id, ok := istioname.ParsePrincipal(identity)
+	if !ok {
+		return nil
+	}
+	if w := t.ByAddr(addr); w != nil && w.principal() == id {
+		return w
+	}
+	all, _ := t.byAddr.get(addr.Unmap())
+	for _, w := range all {
+		if w.HostNetwork && w.Network == t.network && w.principal() == id {
+			return w
+		}
+	}
+	return nil
 }
 
 func (t *Table) pickAmongWorkloadsSharingIP(all []*Workload) *Workload {

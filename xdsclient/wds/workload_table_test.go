@@ -207,3 +207,36 @@ func BenchmarkUpdate(b *testing.B) {
 		table.Update([]*Workload{newWorkload("7", "10.0.0.7")}, nil)
 	}
 }
+
+func TestByCallerTellsHostNetworkWorkloadsApart(t *testing.T) {
+	node := mustAddr("10.0.0.1")
+	onNode := func(account, network string) *Workload {
+		return &Workload{
+			UID:            account,
+			TrustDomain:    "cluster.local",
+			Namespace:      "edge",
+			ServiceAccount: account,
+			Addresses:      []netip.Addr{node},
+			Network:        network,
+			HostNetwork:    true,
+		}
+	}
+	gateway, agent, remote := onNode("gateway", "east"), onNode("kube-proxy", "east"), onNode("remote", "west")
+	table := NewTable("east")
+	table.Update([]*Workload{agent, gateway, remote}, nil)
+	for identity, want := range map[string]*Workload{
+		gateway.Identity():                        gateway,
+		agent.Identity():                          agent,
+		remote.Identity():                         nil,
+		"spiffe://cluster.local/ns/edge/sa/other": nil,
+		"spiffe://example.org/ns/edge/sa/gateway": nil,
+		"": nil,
+	} {
+		if got := table.ByCaller(node, identity); got != want {
+			t.Errorf("ByCaller(%q) = %+v, want %+v", identity, got, want)
+		}
+	}
+	if got := table.ByCaller(mustAddr("10.0.0.2"), gateway.Identity()); got != nil {
+		t.Errorf("ByCaller() at another address = %+v, want nil", got)
+	}
+}

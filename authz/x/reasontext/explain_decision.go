@@ -52,6 +52,7 @@ func (e explainer) describeReading(r authz.Reading) string {
 func Reading(r authz.Reading) string {
 	r.Path = redact.MaskPath(r.Path)
 	r.Host = redact.Host(r.Host)
+	r.Sent = redact.MaskPath(r.Sent)
 	return r.String()
 }
 

@@ -2,6 +2,8 @@ package filtertest
 
 import (
 	"bytes"
+	"iter"
+	"slices"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -19,6 +21,8 @@ type FakeCallbacks struct {
 	Cluster      string
 	// ClearRouteCalls counts the calls to ClearRoute.
 	ClearRouteCalls int
+	// Later holds the result of LaterFilters.
+	Later []filter.HTTPFilter
 
 	// Body is the message's body, none of which has been forwarded yet. If
 	// BodyIncomplete is true, the body has more bytes that never arrive.
@@ -203,3 +207,6 @@ func RunBodyFilters(x *filter.Exchange, trailers *header.Fields, chunks ...strin
 	}
 	return out, nil
 }
+
+// LaterFilters yields c.Later.
+func (c *FakeCallbacks) LaterFilters() iter.Seq[filter.HTTPFilter] { return slices.Values(c.Later) }

@@ -76,6 +76,7 @@ func (r *readRecorder) FilterState(key string) (string, bool) {
 // withExplainArgs returns a copy of the denial v that describes a.
 func (t *policyDecisionTable) withExplainArgs(v telemetry.Verdict, a *requestAttributes) *telemetry.Verdict {
 	v.ExplainArgs = t.explainArgs(a)
+	v.LiftedBy = a.liftedBy.String()
 	return &v
 }
 

@@ -25,10 +25,7 @@ func (f denyOnlyFilter) Request(x *filter.Exchange) filter.Action {
 
 // denies reports whether the enforced policies deny x. It has no side effects.
 func (f *httpFilter) denies(x *filter.Exchange) bool {
-	p := &f.policySets
-	if r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
-		p = &r.policySets
-	}
+	p := f.policiesFor(x)
 	if p.Enforced == nil {
 		return false
 	}

@@ -49,7 +49,7 @@ func TestDenialNamesCauseAndRemedy(t *testing.T) {
 		reason      string
 		args        string // empty if no command reproduces the denial
 	}{
-		{allow(oneSegment, matchAnyJSON), "/users/7%2Ftokens", `"/users/7/tokens" (to allow the escaped slash, use {**}`, "--path /users/7/tokens "},
+		{allow(oneSegment, matchAnyJSON), "/users/7%2Ftokens", `"/users/7/tokens" (if the backend keeps %2F inside a segment, `, "--path /users/7/tokens "},
 		{denyAdminJSON, "/appadmin/users", `"/admin/users", because the route rewrites`, "--path /admin/users "},
 		{denyAdminJSON, "//" + strings.Repeat("a", 9000), "exceeds the limit for ambiguous paths (8192 bytes", ""},
 		{allow(matchAnyJSON, office), "/", "at 10.0.0.1 is not a known gateway", "--source-ip 10.0.0.1"},

@@ -46,7 +46,7 @@ func TestForgedXFFCannotBypassIPRules(t *testing.T) {
 		{"pod's", "remote_ip", peer, false, true},
 		{"pod's", "remote_ip", forwarded, false, true},
 		{"pod's", "direct_remote_ip", peer, true, true},
-		{"untrusted", "remote_ip", peer, true, true},
+		{"untrusted", "remote_ip", peer, false, true},
 		{"untrusted", "remote_ip", forwarded, false, true},
 		{"untrusted", "direct_remote_ip", peer, true, true},
 		{"untrusted", "direct_remote_ip", forwarded, false, false},

@@ -1,0 +1,58 @@
+package exchange
+
+import (
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// This file applies the settings of package proxysetting.
+
+// SetTrustedGateways sets the identities whose x-forwarded-for header is trusted. If
+// there are none, the header of any client names the client's address. It is safe to call
+// while requests are running, because the aliases of a trust domain can change.
+func (px *Proxy) SetTrustedGateways(ids compiled.IdentityPatterns) { px.gateways.Store(&ids) }
+
+func (px *Proxy) trustedGateways() compiled.IdentityPatterns {
+	if ids := px.gateways.Load(); ids != nil {
+		return *ids
+	}
+	return nil
+}
+
+// isFromGateway reports whether the peer is a gateway: one that the user has listed or,
+// without a list, one of Istio's.
+func (e *exchange) isFromGateway() bool {
+	px, identity := e.fwd.proxy, e.fwd.rec.PeerPrincipal
+	if listed := px.trustedGateways(); listed != nil {
+		return listed.Matches(identity)
+	}
+	// The tunnel's workload was found by its address alone. That address may have passed to
+	// another pod, or be that of a node or an east-west gateway. istiod may also have sent
+	// the workload since the tunnel opened.
+	workload := e.x.Conn.ClientWorkload
+	if workload != nil && workload.Identity == identity {
+		return workload.IsGateway
+	}
+	if px.LookupClient == nil {
+		return false
+	}
+	workload = px.LookupClient(e.x.Conn.RemoteAddr.Addr().Unmap(), identity)
+	return workload != nil && workload.IsGateway
+}
+
+// keepsEscapedSlashes reports whether the user has listed the Service that chain serves.
+// A host does not show the namespace of a ServiceEntry, and a ServiceEntry can imitate the
+// host of a Service. The cluster with the chain's name has the real names.
+func (px *Proxy) keepsEscapedSlashes(chain *compiled.Chain) bool {
+	if len(px.KeepEscapedSlashes) == 0 {
+		return false
+	}
+	c := px.Clusters.Get(chain.Name)
+	if c == nil {
+		return false
+	}
+	s := c.Service()
+	return s != nil && slices.Contains(px.KeepEscapedSlashes, proxysetting.Service{Namespace: s.Namespace, Name: s.Name})
+}
