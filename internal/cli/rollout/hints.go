@@ -15,6 +15,9 @@ import (
 // This file words the advice that moves traffic. A command is printed only after
 // its effects have been predicted, and other advice warns that it can open access.
 
+// guidesURL is where messages find the manual's guides.
+const guidesURL = "https://github.com/gowaypoint/gowaypoint/blob/main/docs/guides/"
+
 const (
 	// enrollmentCautions follow the advice to give a Service a waypoint by hand.
 	enrollmentCautions = findingid.EnrollmentCaution + " " + labelCaution

@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 )
 
 // This file compares what two waypoints have besides their policies: routes,
@@ -128,11 +129,26 @@ func (c *comparison) compareProxySettings(m move, old, next *kubeObject) {
 	for _, name := range slices.Sorted(maps.Keys(had)) {
 		// Envoy ignores gowaypoint's variables, and the version has its own check.
 		wasIgnored := strings.HasPrefix(name, "GOWAYPOINT_") && c.cluster.requestsEnvoy(old)
-		if has[name] != had[name] && !wasIgnored && name != envoyfilter.PinVariable {
+		isLost := has[name] != had[name]
+		if name == proxysetting.KeepEscapedSlashes { // Envoy keeps them for every Service
+			isLost = !c.cluster.requestsEnvoy(next) && losesEscapedSlashes(m.destination, had[name], has[name])
+		}
+		if isLost && !wasIgnored && name != envoyfilter.PinVariable {
 			c.addLoss(affectsResponses(name), "the setting "+name+" of waypoint "+m.from.String(), m,
 				"give waypoint "+m.to.String()+" the same "+name+", for example in its annotation "+envoyfilter.PinAnnotation)
 		}
 	}
+}
+
+// losesEscapedSlashes reports whether the value had of [proxysetting.KeepEscapedSlashes] may
+// list destination, and has does not. Any entry of its namespace may be a ServiceEntry's host.
+func losesEscapedSlashes(destination istio.Object, had, has string) bool {
+	before, _ := proxysetting.ParseServices(had)
+	after, _ := proxysetting.ParseServices(has)
+	return slices.ContainsFunc(before, func(s proxysetting.Service) bool {
+		mayHaveName := s.Name == destination.Name || destination.Kind == "ServiceEntry"
+		return s.Namespace == destination.Namespace && mayHaveName && !slices.Contains(after, s)
+	})
 }
 
 // comparePodSettings reports the annotations, labels and parameters that the pods

@@ -54,6 +54,9 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 			`{"kind":"Pod","apiVersion":"v1","metadata":{"name":"authz-0","namespace":"shop","labels":{"app":"authz"}},"spec":{"containers":[{"name":"a"}]}}` + "\n" +
 			policyJSON("authz", `"selector":{"matchLabels":{"app":"authz"}},"rules":[{"from":[{"source":{"principals":[`+principals+`]}}]}]`) + "\n"
 	}
+	keepsSlashes := func(service string) string {
+		return requestsOurs + `,"proxy.istio.io/config":"proxyMetadata: {GOWAYPOINT_KEEP_ESCAPED_SLASHES: ` + service + `}"`
+	}
 	const onlyOld = `"cluster.local/ns/shop/sa/waypoint"`
 	custom := func(provider string) string {
 		return policyJSON("custom", onCart+`,"action":"CUSTOM","provider":{"name":"`+provider+`"},"rules":[{}]`)
@@ -62,6 +65,7 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 	for _, c := range []struct {
 		name, objects string
 		gateway       edit
+		second        edit
 		toEnvoy       bool
 		existing      bool // move to the Gateway "second" with canary
 		manifest      string
@@ -81,6 +85,20 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 			toEnvoy: true,
 			want:    Effects{Unsafe: []string{"the setting GOWAYPOINT_TRUSTED_GATEWAYS"}, Fixes: []string{"the same"}},
 		},
+		{
+			name:     "an existing waypoint would deny escaped slashes",
+			gateway:  withAnnotations(firstGateway, keepsSlashes("shop/cart")),
+			second:   withAnnotations(secondGateway, keepsSlashes("shop/web")),
+			existing: true,
+			want:     Effects{Unsafe: []string{"the setting GOWAYPOINT_KEEP_ESCAPED_SLASHES"}, Fixes: []string{"the same"}},
+		},
+		{
+			name:     "escaped slashes of another Service",
+			gateway:  withAnnotations(firstGateway, keepsSlashes("shop/cart shop/web")),
+			second:   withAnnotations(secondGateway, keepsSlashes("shop/cart")),
+			existing: true,
+		},
+		{name: "Envoy keeps escaped slashes", gateway: withAnnotations(firstGateway, keepsSlashes("shop/cart")), toEnvoy: true},
 		{name: "as the old Envoy did", gateway: withAnnotations(firstGateway, trusted), existing: true},
 		{
 			name:     "an existing waypoint lacks them",
@@ -143,7 +161,7 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 		},
 		{name: "a server in an unreadable namespace", objects: custom("far"), want: Effects{NotChecked: []string{"whether Service auth/authz admits"}}},
 	} {
-		sn := twoWaypoints(t, []string{c.objects}, edit{firstGateway, c.gateway.patch})
+		sn := twoWaypoints(t, []string{c.objects}, edit{firstGateway, c.gateway.patch}, edit{secondGateway, c.second.patch})
 		sn.istio.MeshConfigMap = []byte(`{"data":{"mesh":"extensionProviders: [` +
 			`{name: near, envoyExtAuthzHttp: {service: authz.shop.svc.cluster.local, port: 80}},` +
 			`{name: far, envoyExtAuthzHttp: {service: authz.auth.svc.cluster.local, port: 80}}]"}}`)

@@ -13,7 +13,7 @@ import (
 )
 
 // bypassGuideURL explains how to close the ways around a waypoint, and what that breaks.
-const bypassGuideURL = "https://github.com/gowaypoint/gowaypoint/blob/main/docs/guides/security.md#prevent-waypoint-bypass"
+const bypassGuideURL = guidesURL + "security.md#prevent-waypoint-bypass"
 
 // checkBypass warns about each Service whose policies a client can avoid by connecting
 // to its pods directly. That is Istio's default, and closing the pods also shuts out

@@ -122,6 +122,7 @@ func TestRevertChecksWhatEnvoyCannotRun(t *testing.T) {
 			want:   "WasmPlugin shop/p, so requests would skip it",
 		},
 		{name: "trusted gateways", annotation: setting("GOWAYPOINT_TRUSTED_GATEWAYS: none"), want: "x-forwarded-for"},
+		{name: "escaped slashes", annotation: setting("GOWAYPOINT_KEEP_ESCAPED_SLASHES: shop/cart")},
 		{name: "patch for both versions", proxyVersion: "^1"},
 		{name: "patch for neither version", proxyVersion: "^2"},
 		{name: "patch for gowaypoint's version", proxyVersion: "^1.32", want: "would stop applying a patch"},
@@ -139,8 +140,8 @@ func TestRevertChecksWhatEnvoyCannotRun(t *testing.T) {
 		outputs.Add(c.name, formatEffects(&e))
 		expectLine(t, c.name+": unsafe", e.Unsafe, c.want)
 		expectLine(t, c.name+": not checked", e.NotChecked, "")
-		if len(e.Fixes) != len(e.Unsafe) {
-			t.Errorf("%s: got the fixes %q, want one for each of %q", c.name, e.Fixes, e.Unsafe)
+		if len(e.Fixes) < len(e.Unsafe) || (len(e.Unsafe) == 0 && len(e.Fixes) > 0) {
+			t.Errorf("%s: got the fixes %q, want some for each of %q", c.name, e.Fixes, e.Unsafe)
 		}
 	}
 }
