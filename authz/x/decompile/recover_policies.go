@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 	"google.golang.org/protobuf/proto"
 	meshconfig "istio.io/api/mesh/v1alpha1"
 	securityv1beta1 "istio.io/api/security/v1beta1"
@@ -24,6 +26,29 @@ type RBACFilterRules struct {
 	IsCustomAction bool
 	// IsNetworkFilter is true for a network filter.
 	IsNetworkFilter bool
+}
+
+// customActionStatPrefix is the stat prefix that istiod gives to the shadow
+// rules of CUSTOM policies.
+const customActionStatPrefix = "istio_ext_authz_"
+
+// HTTPFilterRules returns the rules of an HTTP filter.
+func HTTPFilterRules(f *httpv3.RBAC) RBACFilterRules {
+	return RBACFilterRules{
+		Rules:          f.GetRules(),
+		ShadowRules:    f.GetShadowRules(),
+		IsCustomAction: f.GetShadowRulesStatPrefix() == customActionStatPrefix,
+	}
+}
+
+// NetworkFilterRules returns the rules of a network filter.
+func NetworkFilterRules(f *networkv3.RBAC) RBACFilterRules {
+	return RBACFilterRules{
+		Rules:           f.GetRules(),
+		ShadowRules:     f.GetShadowRules(),
+		IsCustomAction:  f.GetShadowRulesStatPrefix() == customActionStatPrefix,
+		IsNetworkFilter: true,
+	}
 }
 
 // A RecoveredPolicy is an AuthorizationPolicy recovered from RBAC rules. It has

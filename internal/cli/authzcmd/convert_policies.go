@@ -102,26 +102,13 @@ func rbacFilters(c *manifest.FilterChain) []decompile.RBACFilterRules {
 	for _, f := range c.Filters {
 		switch {
 		case f.HTTPRBAC != nil:
-			out = append(out, decompile.RBACFilterRules{
-				Rules:          f.HTTPRBAC.GetRules(),
-				ShadowRules:    f.HTTPRBAC.GetShadowRules(),
-				IsCustomAction: f.HTTPRBAC.GetShadowRulesStatPrefix() == customActionStatPrefix,
-			})
+			out = append(out, decompile.HTTPFilterRules(f.HTTPRBAC))
 		case f.NetworkRBAC != nil:
-			out = append(out, decompile.RBACFilterRules{
-				Rules:           f.NetworkRBAC.GetRules(),
-				ShadowRules:     f.NetworkRBAC.GetShadowRules(),
-				IsCustomAction:  f.NetworkRBAC.GetShadowRulesStatPrefix() == customActionStatPrefix,
-				IsNetworkFilter: true,
-			})
+			out = append(out, decompile.NetworkFilterRules(f.NetworkRBAC))
 		}
 	}
 	return out
 }
-
-// customActionStatPrefix is the stat prefix that istiod gives to the shadow
-// rules of CUSTOM policies.
-const customActionStatPrefix = "istio_ext_authz_"
 
 // writeFilterChainYAMLComments writes YAML comments that list the given filter
 // chains and those of their security settings that cannot be converted to

@@ -165,6 +165,7 @@ func (w *WaypointReport) check(ctx context.Context, o ClusterOptions, g *envoyfi
 	for _, v := range pod.Proxy().Env {
 		dump.env = append(dump.env, v.Name+"="+v.Value)
 	}
+	dump.workloads = clusterWorkloads(ctx, k)
 	w.RunsGowaypoint = dump.Node.GetUserAgentName() == "gowaypoint"
 	version := dump.versionChange()
 	version.kubectl = k

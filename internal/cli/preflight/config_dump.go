@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/namedcallers"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
@@ -55,6 +56,8 @@ type ConfigDump struct {
 	unknownFieldErrors []string
 	// env holds the variables of the proxy's container, if it is known.
 	env []string
+	// workloads returns the workloads of a namespace. It is nil without a cluster.
+	workloads func(namespace string) []namedcallers.Workload
 }
 
 // A partID identifies an xDS resource, or one filter chain of a listener.
