@@ -82,5 +82,5 @@ func officeFilter(t *testing.T, caller string) string {
  "rules": [{"from": [{"source": {"principals": [%q], "remoteIpBlocks": ["203.0.113.0/24"]}}]}]}`, caller), policy.Spec))
 	rules, err := istio.Compile([]istio.Policy{policy}, istio.Target{Gateway: istio.Object{Namespace: "shop", Name: "waypoint"}})
 	testutil.NoError(t, err)
-	return `rbac.v3.RBAC "rules": ` + protojson.Format(rules.Allow.Enforced)
+	return `rbac.v3.RBAC "rules": ` + protojson.MarshalOptions{UseProtoNames: true}.Format(rules.Allow.Enforced)
 }
