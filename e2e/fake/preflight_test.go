@@ -34,6 +34,7 @@ var unpredictable = map[string]string{
 	"policy-sni greeter:443":   "a backend sends first on a TLS port",
 
 	"header-from-missing-claim":           "a token lacks a claim",
+	"hidden-dots-under-an-expression":     "a path has another reading",
 	"logged-path-is-the-tested-path":      "a caller sends x-envoy-original-path",
 	"lua-guard-error":                     "a script raises an error",
 	"one-segment-grant-and-escaped-slash": "a path has another reading",
