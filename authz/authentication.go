@@ -3,8 +3,7 @@ package authz
 import (
 	"cmp"
 	"slices"
-
-	"google.golang.org/protobuf/types/known/structpb"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 )
@@ -21,67 +20,83 @@ type TokenRejection struct {
 	Reason string `json:"reason"`
 }
 
-// checkToken returns the denial of r by the RequestAuthentications of c, if any.
-func (c Chain) checkToken(r *Request) *TokenRejection {
-	var checked *setup.Mesh
+// authentications is the part of a [Request] that holds their results. It is set only in
+// copies, and in the requests of the middleware and the interceptors.
+type authentications = setup.Authentications
+
+// authenticate returns r, or a copy that holds the result of the RequestAuthentications of c.
+// It also returns their denial, if any.
+func (c Chain) authenticate(r *Request) (_ *Request, rejection *TokenRejection) {
 	for i := range c {
 		s := cmp.Or(c[i].Enforced, c[i].Shadow)
-		if s == nil || !s.authenticates() || s.config().Mesh == checked || !r.HTTP {
+		if s == nil || !s.authenticates(r) {
 			continue
 		}
-		checked = s.config().Mesh
-		if result := checked.Authenticate(r.tokenRequest()); result.Status != 0 {
-			return &TokenRejection{Status: result.Status, Reason: result.Reason}
+		var a *setup.Authentication
+		if r, a = s.authenticate(r); a.Status != 0 && rejection == nil {
+			rejection = &TokenRejection{Status: a.Status, Reason: a.Reason}
 		}
 	}
-	return nil
+	return r, rejection
 }
 
 func (t *TokenRejection) verdict() Verdict {
 	return Verdict{Decision: Decision{Action: Deny}, Stage: -1, Token: t}
 }
 
-// authenticates reports whether s stands in for a proxy that has RequestAuthentications.
-func (s *PolicySet) authenticates() bool {
+// authenticates reports whether s stands in for a proxy whose RequestAuthentications apply to r.
+func (s *PolicySet) authenticates(r *Request) bool {
 	mesh := s.config().Mesh
-	return mesh != nil && mesh.Authenticate != nil
+	return mesh != nil && mesh.Authenticate != nil && r.HTTP
 }
 
-func (r *Request) tokenRequest() setup.TokenRequest {
+// authenticate returns the result of the RequestAuthentications, which s must have, and r
+// or a copy that holds it.
+func (s *PolicySet) authenticate(r *Request) (*Request, *setup.Authentication) {
+	mesh := s.config().Mesh
+	if a := setup.AuthenticationOf(r, mesh); a != nil {
+		return r, a
+	}
 	t := setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers}
-	if r.Metadata == nil || r.ClaimsUnknown {
-		return t
+	t.ClaimsUnknown = r.Metadata == nil || r.ClaimsUnknown
+	if !t.ClaimsUnknown {
+		t.Token = tokenIn(r.Metadata)
 	}
-	if token, ok := r.Metadata.(setup.Token); ok {
-		t.Claims = token.TokenClaims()
-	} else if payload := r.Metadata.Metadata(DynamicMetadata, jwtFilter).GetFields()[jwtPayloadKey]; payload != nil {
-		t.Claims = payload.GetStructValue().AsMap()
-	}
-	return t
+	a := mesh.Authenticate(t)
+	r = new(*r)
+	setup.AddAuthentication(r, mesh, a)
+	return r, a
 }
 
-// authenticate returns the result of the RequestAuthentications, which the set must have.
-func (e *requestEvaluator) authenticate() *setup.Authentication {
-	if e.authentication == nil {
-		e.authentication = new(e.policySet.config().Mesh.Authenticate(e.request.tokenRequest()))
+// tokenIn returns the token in m, or nil if there is none.
+func tokenIn(m Metadata) *setup.Token {
+	if holder, ok := m.(setup.TokenHolder); ok {
+		return holder.Token()
 	}
-	return e.authentication
+	payload := m.Metadata(DynamicMetadata, jwtFilter).GetFields()[jwtPayloadKey]
+	if payload == nil {
+		return nil
+	}
+	claims := payload.GetStructValue()
+	return &setup.Token{Given: claims.AsMap(), Converted: claims, Payload: payload}
+}
+
+// useToken makes e evaluate its request as the JWT filter passes it on.
+func (e *requestEvaluator) useToken() {
+	r, a := e.policySet.authenticate(e.request)
+	e.token = &a.AtWaypoint
+	if e.policySet.config().IsAtPod {
+		e.token = &a.AtPod
+	}
+	if e.token.QueryChanged {
+		path, _, _ := strings.Cut(r.Path, "?")
+		r = new(*r)
+		r.Path = path + e.token.Query
+	}
+	e.request = r
 }
 
 // isClaimHeader reports whether a proxy fills the named header from a token.
 func (e *requestEvaluator) isClaimHeader(name string) bool {
-	mesh := e.policySet.config().Mesh
-	return mesh != nil && slices.Contains(mesh.ClaimHeaders, name)
-}
-
-// authenticatedClaim returns the value v, which c tests, as a JWT filter passes it on.
-func (e *requestEvaluator) authenticatedClaim(c *MetadataIs, v *structpb.Value) *structpb.Value {
-	result := e.authenticate()
-	if result.IgnoresToken {
-		return nil
-	}
-	if len(c.Path) == 2 && slices.Contains(result.SpaceDelimitedClaims, c.claim()) {
-		return splitAtSpaces(v)
-	}
-	return v
+	return e.token != nil && slices.Contains(e.policySet.config().Mesh.ClaimHeaders, name)
 }

@@ -183,6 +183,9 @@ func (e *requestEvaluator) isUnknown(fact Facts) bool {
 	case FactHeaders:
 		return needsHTTPFacts && r.Headers == nil
 	case FactClaims:
+		if e.token != nil {
+			return e.token.ClaimsUnknown
+		}
 		return (needsHTTPFacts && r.Metadata == nil) || (r.HTTP && r.ClaimsUnknown)
 	case FactIdentity:
 		_, hasIdentity := e.filterState(PeerPrincipal)

@@ -57,7 +57,7 @@ func (h *httpClauseRemover) rewrite(c Clause, m ambiguousInputMode) Clause {
 		}
 		return &Not{Clause: inner}
 	case *MetadataIs:
-		if c.Filter != jwtMetadataNamespace {
+		if c.Filter != jwtFilter {
 			return c
 		}
 	case *Header, *Path, *URITemplate:

@@ -3,6 +3,7 @@ package authztest_test
 import (
 	"errors"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/authztest"
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testissuer"
 )
 
 func TestRun(t *testing.T) { authztest.Run(t, "testdata/policies", "testdata/cases.yaml") }
@@ -154,4 +156,45 @@ func TestMiddlewareRejectsCaseWithoutDecidingFact(t *testing.T) {
 			t.Errorf("output does not contain %q:\n%s", want, out)
 		}
 	}
+}
+
+// TestMiddlewareVerifiesCasesWithoutFetching uses a server without the option Claims.
+func TestMiddlewareVerifiesCasesWithoutFetching(t *testing.T) {
+	issuer := httptest.NewTestServer(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("%s was fetched", r.URL)
+	}))
+	t.Chdir(t.TempDir())
+	testutil.WriteFile(t, "p.yaml", `
+apiVersion: security.istio.io/v1
+kind: RequestAuthentication
+metadata: {name: login, namespace: shop}
+spec:
+  jwtRules:
+  - {issuer: "https://a.example", audiences: [cart], outputClaimToHeaders: [{header: x-user, claim: sub}]}
+  - {issuer: b, jwksUri: "https://b.example/keys", fromCookies: [session], outputClaimToHeaders: [{header: x-user, claim: sub}]}
+  - {issuer: c, jwks: '{"keys": []}', fromParams: [token], outputClaimToHeaders: [{header: x-user, claim: sub}]}
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: p, namespace: shop}
+spec:
+  rules:
+  - to: [{operation: {paths: [/public]}}]
+  - when: [{key: "request.headers[x-user]", values: [ann]}]
+`)
+	token := testissuer.Shared().Sign(t, "HS256", `{"iss": "https://a.example", "aud": "cart"}`)
+	testutil.WriteFile(t, "cases.yaml", `defaults: {source: web/front}
+cases:
+- {name: header, to: GET /, jwt: {iss: "https://a.example", aud: cart, sub: ann}, expect: allow, by: "shop/p[1]"}
+- {name: cookie, to: GET /, jwt: {iss: b, sub: ann}, expect: allow, by: "shop/p[1]"}
+- {name: parameter, to: "GET /?a=b", jwt: {iss: c, sub: ann}, expect: allow, by: "shop/p[1]"}
+- {name: no token, to: GET /public, expect: allow, by: "shop/p[0]"}
+- {name: forged header, to: GET /, headers: {x-user: ann}, expect: deny}
+- {name: other user, to: GET /, jwt: {iss: b, sub: bob}, expect: deny}
+- {name: other issuer, to: GET /public, jwt: {iss: d}, expect: deny}
+- {name: other audience, to: GET /public, jwt: {iss: "https://a.example", aud: blog}, expect: deny}
+- {name: expired, to: GET /public, jwt: {iss: b, exp: 1}, expect: deny}
+- {name: real token, to: GET /public, headers: {authorization: Bearer `+token+`}, expect: deny}
+`)
+	authztest.Middleware{HTTP: httpauthz.Options{HTTPClient: issuer.Client()}}.Run(t, "p.yaml", "cases.yaml")
 }

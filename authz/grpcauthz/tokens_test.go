@@ -3,8 +3,12 @@ package grpcauthz_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -12,7 +16,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/grpcauthz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testissuer"
 )
 
 type streamIn struct {
@@ -64,5 +70,59 @@ func TestTokenDecidesCodeAndClaimHeaders(t *testing.T) {
 		if status.Code(unaryErr) != c.code || status.Code(streamErr) != c.code {
 			t.Errorf("%s: errors %v and %v, want %v", c.name, unaryErr, streamErr, c.code)
 		}
+	}
+}
+
+func TestInterceptorsVerifyTokens(t *testing.T) {
+	issuer := testissuer.Shared()
+	var fetches atomic.Int32
+	keys := httptest.NewTestServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fetches.Add(1)
+		fmt.Fprint(w, issuer.JWKS(t, "ES256"))
+	}))
+	policies := loadPolicy(t, `{rules: [{from: [{source: {requestPrincipals: ["a/*"]}}]}]}
+---
+{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: login, namespace: shop},
+  spec: {jwtRules: [{issuer: a, jwksUri: "https://login.example/keys", audiences: [cart],
+    outputClaimToHeaders: [{header: X-User, claim: sub}]}]}}`)
+	const client = "spiffe://cluster.local/ns/web/sa/front"
+	o := grpcauthz.Options{
+		Log:        slog.New(slog.DiscardHandler),
+		HTTPClient: keys.Client(),
+		Identity:   func(context.Context) (string, error) { return client, nil },
+	}
+	checkContext := func(ctx context.Context) {
+		lines, _ := metadata.FromIncomingContext(ctx)
+		caller := authz.CallerFromContext(ctx)
+		got := fmt.Sprint(lines["x-user"], lines["authorization"], " ", caller.Identity, " ", caller.Claims["sub"])
+		if want := "[bob] [] " + client + " bob"; got != want {
+			t.Errorf("the handler sees %s, want %s", got, want)
+		}
+	}
+	for token, want := range map[string]codes.Code{
+		issuer.Sign(t, "ES256", `{"iss": "a", "aud": "cart", "sub": "bob"}`):                 codes.OK,
+		issuer.Sign(t, "ES256", `{"iss": "a", "aud": "cart", "sub": "bob", "exp": 1}`):       codes.Unauthenticated,
+		issuer.Sign(t, "HS256", `{"iss": "a", "aud": "cart", "sub": "bob"}`, "kid", "ES256"): codes.Unauthenticated,
+		issuer.Sign(t, "ES256", `{"iss": "a", "aud": "blog", "sub": "bob"}`):                 codes.PermissionDenied,
+		issuer.Sign(t, "ES256", `{"iss": "a", "aud": "cart", "sub": "b\nx: y"}`):             codes.Unavailable,
+	} {
+		ctx := incomingContext(tcpPeer(nil), "x-user", "ann", "authorization", "Bearer "+token)
+		_, unaryErr := o.UnaryServerInterceptor(policies)(ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod},
+			func(ctx context.Context, _ any) (any, error) {
+				checkContext(ctx)
+				return "response", nil
+			})
+		info := &grpc.StreamServerInfo{FullMethod: cartAddMethod}
+		streamErr := o.StreamServerInterceptor(policies)(nil, streamIn{ctx: ctx}, info,
+			func(_ any, s grpc.ServerStream) error {
+				checkContext(s.Context())
+				return nil
+			})
+		if status.Code(unaryErr) != want || status.Code(streamErr) != want {
+			t.Errorf("errors %v and %v, want %v", unaryErr, streamErr, want)
+		}
+	}
+	if got := fetches.Load(); got != 1 {
+		t.Errorf("the interceptors fetched the keys %d times, want once", got)
 	}
 }

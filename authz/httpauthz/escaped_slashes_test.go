@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz"
@@ -47,6 +48,37 @@ func TestKeptSlashSatisfiesOnlyItsWildcard(t *testing.T) {
 		o.Middleware(echoPathHandler, source).ServeHTTP(w, httptest.NewRequest("GET", c.target, nil))
 		if got := w.Code == http.StatusOK; got != c.want {
 			t.Errorf("%s: the middleware allows %s: %t, want %t", c.policy, c.target, got, c.want)
+		}
+	}
+}
+
+// TestDenialNamesOptionOnlyIfItHelps applies the remedy that a denial prints.
+func TestDenialNamesOptionOnlyIfItHelps(t *testing.T) {
+	chain := loadPolicies(t,
+		`ALLOW: {to: [{operation: {paths: ["/projects/{*}", "/spelled/a%2Fb", "/files/{*}/raw"]}}]}`,
+		`DENY: {to: [{operation: {paths: ["/projects/{*}/secrets"]}}]}`)
+	for target, helps := range map[string]bool{
+		"/projects/a%2Fb":       true,
+		"/projects/a%2fb;v=1":   true,
+		"/projects/a%252Fb":     true,
+		"/spelled/a%2Fb":        true,
+		"/files/a%2Fb/raw":      true,
+		"/projects/a%2Fsecrets": false,
+		"/projects/..%2Fadmin":  false,
+		"/projects/a/b":         false,
+		"/x/../projects/a%2Fb":  false,
+	} {
+		var reason string
+		o := httpauthz.Options{OnDecision: func(_ *http.Request, d httpauthz.Decision) { reason = d.Reason }}
+		if _, served := serveWith(o, chain, httptest.NewRequest("GET", target, nil)); served != nil {
+			t.Errorf("%s is served without the option", target)
+		}
+		if got := strings.Count(reason, "Options.KeepEscapedSlashes"); (got == 1) != helps || got > 1 {
+			t.Errorf("%s: reason = %q, want the option named = %t", target, reason, helps)
+		}
+		o.KeepEscapedSlashes = true
+		if _, served := serveWith(o, chain, httptest.NewRequest("GET", target, nil)); (served != nil) != helps {
+			t.Errorf("%s is served with the option = %t, want %t", target, served != nil, helps)
 		}
 	}
 }

@@ -51,9 +51,18 @@ type Authentication struct {
 	// Config is the configuration of the JWT filter, or nil if no tokens are
 	// checked.
 	Config *jwtv3.JwtAuthentication
+	// Rules holds the rule behind each provider of Config, by the provider's name.
+	Rules map[string]JWTRule
 	// Skipped and Notes are in the order of the input objects.
 	Skipped []Skipped
 	Notes   []Note
+}
+
+// A JWTRule is the rule of a [RequestAuthentication] that a provider is built from.
+type JWTRule struct {
+	// Name says where the rule is, as in "shop/login jwtRules[0]".
+	Name string
+	Spec *securityv1beta1.JWTRule
 }
 
 // HTTPFilter returns the JWT filter for an HTTP filter chain, or nil if no
@@ -172,6 +181,7 @@ func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 		return nil
 	}
 	config := &jwtv3.JwtAuthentication{Providers: map[string]*jwtv3.JwtProvider{}, BypassCorsPreflight: true}
+	a.Rules = map[string]JWTRule{}
 	var anyOf, each []*jwtv3.JwtRequirement
 	required := false
 	for i, r := range rules {
@@ -181,6 +191,7 @@ func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 		}
 		name := "origins-" + strconv.Itoa(i)
 		config.Providers[name] = p
+		a.Rules[name] = JWTRule{r.parentResource.Namespace + "/" + r.parentResource.Name + " " + r.fieldPath, r.JWTRule}
 		valid := &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_ProviderName{ProviderName: name}}
 		if r.GetPresence() == securityv1beta1.JWTRule_REQUIRED {
 			required = true

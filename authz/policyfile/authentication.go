@@ -1,133 +1,100 @@
 package policyfile
 
 import (
-	"errors"
-	"fmt"
+	"maps"
 	"slices"
-	"strings"
-	"time"
 
+	security "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
-	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify/jwtxds"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// statusUnauthorized is defined here so that the package does not import net/http.
-const statusUnauthorized = 401
-
-// An authenticator does what the JWT filters of the application's proxies would do with a
-// token that the application has verified.
-type authenticator struct {
-	filters      [][]jwtsim.JWTRuleSettings // the rules of each proxy that has any
-	inputHeaders []string
-	claimHeaders []string
-}
-
 // proxies returns the waypoint and the sidecar that a stands in for.
-func (a *application) proxies() []*manifest.Target {
-	return []*manifest.Target{&a.waypoint, {Target: a.sidecar}}
+func (a *application) proxies() [2]*manifest.Target {
+	return [2]*manifest.Target{&a.waypoint, {Target: a.sidecar}}
 }
 
-func (a *application) authenticator() *authenticator {
-	auth := &authenticator{}
-	for _, target := range a.proxies() {
-		if rules := jwtsim.JWTRulesForTarget(a.set, target); len(rules) > 0 {
-			auth.filters = append(auth.filters, rules)
-		}
+// useAuthentications makes mesh apply the RequestAuthentications of a, if it has any.
+func (a *application) useAuthentications(mesh *setup.Mesh, verifiers *authn.Verifiers) (err error) {
+	proxies := a.proxies()
+	claims := newClaimsAuthenticator(a.set, proxies[:])
+	if claims == nil {
+		return nil
 	}
-	auth.inputHeaders = jwtsim.InputHeaders(auth.rules())
-	auth.claimHeaders = jwtsim.OutputHeaders(auth.rules())
-	return auth
-}
-
-func (a *authenticator) rules() []jwtsim.JWTRuleSettings { return slices.Concat(a.filters...) }
-
-// checkOneTokenSuffices returns an error if a required rule is not its proxy's only one. The
-// proxy then checks the request against each rule in turn, which takes a token for each.
-func (a *authenticator) checkOneTokenSuffices() error {
-	for _, rules := range a.filters {
-		required := slices.IndexFunc(rules, func(r jwtsim.JWTRuleSettings) bool { return r.TokenRequired })
-		if required >= 0 && len(rules) > 1 {
-			return fmt.Errorf("%s: presence REQUIRED is not supported beside other JWT rules, because a server verifies only one token: "+
-				"require the token with requestPrincipals in a policy instead", rules[required].DisplayName)
-		}
+	rules := &authn.Rules{ClaimHeaders: claims.claimHeaders, ClaimsProblem: claims.problem, Verifiers: verifiers}
+	if rules.AtWaypoint, err = jwtFilterCompiler(a.set, proxies[0]); err != nil {
+		return err
 	}
+	if rules.AtPod, err = jwtFilterCompiler(a.set, proxies[1]); err != nil {
+		return err
+	}
+	mesh.Authenticate = claims.authenticate
+	mesh.ClaimHeaders = claims.claimHeaders
+	mesh.JWTRules = rules
 	return nil
 }
 
-// authenticate implements [setup.Mesh].Authenticate.
-func (a *authenticator) authenticate(r setup.TokenRequest) setup.Authentication {
-	q := a.query(r)
-	if jwtsim.IsCORSPreflight(&q) {
-		return setup.Authentication{IgnoresToken: true}
+// jwtFilterCompiler returns a function that compiles the JWT filter which istiod would send
+// to proxy, or nil if it would send none.
+func jwtFilterCompiler(set *manifest.Set, proxy *manifest.Target) (func() authn.Filter, error) {
+	var objects []istio.RequestAuthentication
+	for _, auth := range set.AuthenticationsFor(proxy) {
+		objects = append(objects, auth.RequestAuthentication)
 	}
-	result := setup.Authentication{Headers: map[string]string{}}
-	for _, rules := range a.filters {
-		rule, status, reason := acceptingRule(&q, rules, r.Claims)
-		if status != 0 {
-			return setup.Authentication{Status: status, Reason: reason}
-		}
-		result.SpaceDelimitedClaims = append(result.SpaceDelimitedClaims, rule.SpaceDelimitedClaims...)
-		var output query.Query
-		jwtsim.Forward(&output, []jwtsim.JWTRuleSettings{rule}, r.Claims)
-		for _, h := range output.Headers {
-			if strings.ContainsFunc(h.Value, isControlCharacter) { // a line break would inject a header
-				reason = fmt.Sprintf("the token's claim for the header %s has a control character", h.Name)
-				return setup.Authentication{Status: statusUnauthorized, Reason: reason}
-			}
-			result.Headers[strings.ToLower(h.Name)] = h.Value
-		}
+	// The server gets the keys itself, so neither istiod's version nor its checks of them apply.
+	target := proxy.Target
+	target.Version = istio.Newest
+	target.Unvalidated = true
+	translated, err := istio.Authenticate(objects, target)
+	if err != nil {
+		return nil, toOpaqueError(set.LocateErrors(err))
 	}
-	return result
+	if translated.Config == nil {
+		return nil, nil
+	}
+	return func() authn.Filter { return compileJWTFilter(translated) }, nil
 }
 
-func isControlCharacter(c rune) bool { return (c < ' ' && c != '\t') || c == 0x7f }
-
-// query returns the parts of r in which the rules look for a token.
-func (a *authenticator) query(r setup.TokenRequest) query.Query {
-	q := query.Query{Method: r.Method, Path: r.Path}
-	if r.Headers == nil {
-		return q
-	}
-	for _, name := range a.inputHeaders {
-		for i := 0; ; i++ {
-			value, ok := r.Headers.Header(name, i)
-			if !ok {
-				break
-			}
-			q.Headers = append(q.Headers, query.Header{Name: name, Value: value})
+func compileJWTFilter(translated *istio.Authentication) (f authn.Filter) {
+	providers := jwtxds.Providers{}
+	for _, name := range slices.Sorted(maps.Keys(translated.Rules)) {
+		rule := translated.Rules[name]
+		p := authn.Provider{
+			Name:    rule.Name,
+			JWKS:    rule.Spec.GetJwks(),
+			JWKSURI: rule.Spec.GetJwksUri(),
+			Timeout: rule.Spec.GetTimeout().AsDuration(),
 		}
+		p.Provider, p.Notes = jwtxds.Provider(translated.Config.GetProviders()[name])
+		providers[name] = p.Provider
+		f.Providers = append(f.Providers, p)
 	}
-	return q
+	var err error
+	if f.Requirement, err = providers.Requirement(translated.Config.GetRules()[0].GetRequires()); err != nil {
+		panic("policyfile: package istio has generated an invalid JWT requirement: " + err.Error())
+	}
+	return f
 }
 
-// acceptingRule returns the one of rules that accepts the token of q, which has the given
-// claims, or the status and reason of a rejection. All results are zero if the request may
-// pass without a token.
-func acceptingRule(
-	q *query.Query, rules []jwtsim.JWTRuleSettings, claims map[string]any,
-) (rule jwtsim.JWTRuleSettings, status int, reason string) {
-	token, readers, err := jwtsim.ExtractToken(q, rules)
-	if errors.Is(err, jwtsim.ErrSeveralTokens) {
-		return rule, statusUnauthorized, "the request has several tokens, and only one can be verified"
-	}
-	if claims == nil {
-		if token != "" || err != nil {
-			return rule, statusUnauthorized, "the request has a token that a RequestAuthentication reads, but no verified claims"
+// A proxyRule is a JWT rule at one of the application's proxies.
+type proxyRule struct {
+	proxy int // indexes the result of proxies
+	spec  *security.JWTRule
+	name  string // of its RequestAuthentication
+}
+
+// jwtRules returns the JWT rules that apply to a.
+func (a *application) jwtRules() (all []proxyRule) {
+	for i, proxy := range a.proxies() {
+		for _, auth := range a.set.AuthenticationsFor(proxy) {
+			for _, spec := range auth.Spec.GetJwtRules() {
+				all = append(all, proxyRule{i, spec, auth.Namespace + "/" + auth.Name})
+			}
 		}
-		if reason = jwtsim.MissingTokenReason(q, rules); reason != "" {
-			status = statusUnauthorized
-		}
-		return rule, status, reason
 	}
-	if readers == nil { // The application found the token in another way.
-		readers = rules
-	}
-	// The application has checked the times, by its own clock.
-	parties := map[string]any{"iss": claims["iss"], "aud": claims["aud"]}
-	rules = jwtsim.Restrict(rules, readers)
-	_, status, reason = jwtsim.Authenticate(&jwtsim.Token{Claims: parties}, rules, time.Time{})
-	rule, _ = jwtsim.RuleFor(readers, parties)
-	return rule, status, reason
+	return all
 }

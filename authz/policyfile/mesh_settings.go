@@ -12,25 +12,28 @@ import (
 	security "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
+// A sharedState holds what all loads of one watcher share.
+type sharedState struct {
+	missingFacts atomic.Uint32 // see setup.Mesh
+	verifiers    authn.Verifiers
+}
+
 // useMesh prepares a.chain for a program that has no proxy in front of it. positions may be
-// nil. See [setup.Mesh] for missingFacts.
-func (a *application) useMesh(positions map[setup.Rule]setup.Position, missingFacts *atomic.Uint32) error {
+// nil.
+func (a *application) useMesh(positions map[setup.Rule]setup.Position, shared *sharedState) error {
 	var policies []istio.Policy
 	for _, p := range a.appliedPolicies() {
 		policies = append(policies, p.Policy)
 	}
-	mesh := &setup.Mesh{TrustDomains: a.knownTrustDomains(), Policies: policies, MissingFacts: missingFacts}
-	if auth := a.authenticator(); auth.filters != nil {
-		if err := auth.checkOneTokenSuffices(); err != nil {
-			return err
-		}
-		mesh.Authenticate = auth.authenticate
-		mesh.ClaimHeaders = auth.claimHeaders
+	mesh := &setup.Mesh{TrustDomains: a.knownTrustDomains(), Policies: policies, MissingFacts: &shared.missingFacts}
+	if err := a.useAuthentications(mesh, &shared.verifiers); err != nil {
+		return err
 	}
 	for _, stage := range a.chain {
 		for _, set := range []*authz.PolicySet{stage.Shadow, stage.Enforced} {

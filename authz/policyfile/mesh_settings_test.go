@@ -32,6 +32,9 @@ func TestDecideAppliesRequestAuthentications(t *testing.T) {
 		{"{issuer: a, audiences: [cart]}", "", token, "audience"},
 		{"{issuer: a, audiences: [blog]}", "", token, "allowed"},
 		{"{issuer: a, presence: REQUIRED}", "", nil, "has no token"},
+		{"{issuer: a, presence: REQUIRED}, {issuer: b}", "", token, "removing Options.Claims"},
+		{"{issuer: a, presence: REQUIRED}, {issuer: b, fromCookies: [b]}", "Bearer x", token, "allowed"},
+		{"{issuer: b, presence: REQUIRED, fromCookies: [b]}, {issuer: a}", "Bearer x", token, "requires a token"},
 		{"{issuer: a, outputClaimToHeaders: [{header: x-user, claim: sub}]}", "", map[string]any{"iss": "a", "sub": "b\nx: y"}, "control character"},
 	} {
 		chain := testutil.Must(policyfile.Options{Log: discardLogger}.Parse(authenticationYAML(c.rules) + policy))
@@ -45,14 +48,6 @@ func TestDecideAppliesRequestAuthentications(t *testing.T) {
 		if explained := chain.Explain(r).Verdict; explained.String() != v.String() {
 			t.Errorf("%s, claims %v: Explain gives %v, but Decide %v", c.rules, c.claims, explained, v)
 		}
-	}
-}
-
-func TestRequiredTokenBesideOtherRuleFailsLoad(t *testing.T) {
-	_, err := policyfile.Options{Log: discardLogger}.Parse(
-		authenticationYAML("{issuer: a, presence: REQUIRED}, {issuer: b}") + allowMethods("shop", "read", cartTargetRefs, "GET"))
-	if want := "presence REQUIRED"; !strings.Contains(fmt.Sprint(err), want) {
-		t.Errorf("error = %v, want one about %s", err, want)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 )
 
@@ -15,7 +16,7 @@ func Advice(fact authz.Facts) string {
 	return map[authz.Facts]string{
 		authz.FactServicePort: "the Service's port is unknown: set Options.Port",
 		authz.FactServiceIP:   "the Service's address is unknown: set Options.ServiceIP",
-		authz.FactClaims:      "nothing verifies tokens: set Options.Claims",
+		authz.FactClaims:      "nothing verifies tokens for these policies: add a RequestAuthentication with the same target, or set Options.Claims",
 		authz.FactRemoteIP:    "the address in x-forwarded-for is unknown or not trusted: set Options.TrustedProxies",
 		authz.FactTrustDomain: "the client's trust domain is unknown: if it is yours, set policyfile.Options.TrustDomain",
 		authz.FactIdentity:    "the client has no verified identity: require mutual TLS, or set Options.Identity",
@@ -23,17 +24,24 @@ func Advice(fact authz.Facts) string {
 	}[fact]
 }
 
-// NeededFacts returns the facts on which the decisions of chain depend.
+// NeededFacts returns the facts on which the decisions of chain depend, and that a server
+// can only get from an option.
 func NeededFacts(chain authz.Chain) (needed authz.Facts) {
 	for _, stage := range chain {
-		needed |= stage.Enforced.Facts() | stage.Shadow.Facts()
-	}
-	for mesh := range Meshes(chain) {
-		if mesh.Authenticate != nil {
-			needed |= authz.FactClaims
-		}
+		needed |= neededBy(stage.Enforced) | neededBy(stage.Shadow)
 	}
 	return needed
+}
+
+func neededBy(set *authz.PolicySet) authz.Facts {
+	if set == nil {
+		return 0
+	}
+	settings := setup.Of(set)
+	if rules := authn.RulesOf(settings.Mesh); rules != nil && (settings.IsAtPod || rules.AtWaypoint != nil) {
+		return set.Facts() &^ authz.FactClaims
+	}
+	return set.Facts()
 }
 
 // Meshes yields the mesh of each load that chain has policies from.

@@ -1,10 +1,8 @@
 package jwtsim
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -31,25 +29,44 @@ var ErrSeveralTokens = errors.New("the request has several tokens; check it with
 // none. Any error other than [ErrSeveralTokens] means that a location holds
 // something other than a JWT, which a proxy rejects with status 401.
 func ExtractToken(q *query.Query, rules []JWTRuleSettings) (token string, readers []JWTRuleSettings, err error) {
+	token, readers, err = FindToken(request{q}, rules)
+	if len(readers) == 0 || looksLikeToken(token) {
+		return token, readers, err
+	}
+	r := &readers[0]
+	i := slices.IndexFunc(r.tokenLocations, func(l jwtrule.Location) bool { return l.Find(request{q}).Found })
+	return "", nil, fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s expects one there",
+		r.tokenLocations[i], r.DisplayName)
+}
+
+// FindToken is like [ExtractToken], but takes any text for a token. There is none
+// if readers is empty.
+func FindToken(r jwtrule.Request, rules []JWTRuleSettings) (token string, readers []JWTRuleSettings, err error) {
 	for i := range rules {
 		for _, l := range rules[i].tokenLocations {
-			text, ok := tokenAt(l, q)
-			switch {
-			case !ok:
+			m := l.Find(r)
+			if !m.Found {
 				continue
-			case token != "" && text != token:
+			}
+			text := strings.TrimSpace(m.Value)
+			if readers != nil && text != token {
 				return "", nil, ErrSeveralTokens
-			case !looksLikeToken(text):
-				err = cmp.Or(err, fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s expects one there", l, rules[i].DisplayName))
 			}
 			token = text
 			readers = append(readers, rules[i])
 		}
 	}
-	if err != nil {
-		return "", nil, err
-	}
 	return token, readers, nil
+}
+
+// SharesLocation reports whether r and other read a token from the same header,
+// query parameter or cookie.
+func (r *JWTRuleSettings) SharesLocation(other *JWTRuleSettings) bool {
+	return slices.ContainsFunc(r.tokenLocations, func(a jwtrule.Location) bool {
+		return slices.ContainsFunc(other.tokenLocations, func(b jwtrule.Location) bool {
+			return a.Kind == b.Kind && a.Name == b.Name
+		})
+	})
 }
 
 // FindTokenHeader returns the name of the first header of q that appears to
@@ -63,59 +80,4 @@ func FindTokenHeader(q *query.Query) string {
 		}
 	}
 	return ""
-}
-
-func tokenAt(p jwtrule.Location, q *query.Query) (text string, ok bool) {
-	switch p.Kind {
-	case jwtrule.Header:
-		if value, found := q.Header(p.Name); found {
-			text, ok = p.CutPrefix(value)
-			return strings.TrimSpace(text), ok
-		}
-	case jwtrule.Param:
-		_, rest, _ := strings.Cut(q.Path, "?")
-		for pair := range strings.SplitSeq(rest, "&") {
-			if name, value, _ := strings.Cut(pair, "="); percentDecode(name) == p.Name {
-				return percentDecode(value), true
-			}
-		}
-	case jwtrule.Cookie:
-		for _, h := range q.Headers {
-			for pair := range strings.SplitSeq(h.Value, ";") {
-				name, value, is := strings.Cut(pair, "=")
-				if is && strings.EqualFold(h.Name, "cookie") && strings.TrimSpace(name) == p.Name {
-					return strings.Trim(strings.TrimSpace(value), `"`), true
-				}
-			}
-		}
-	}
-	return "", false
-}
-
-// percentDecode decodes the %XX escapes in s, leaving "+" unchanged. It returns
-// s if an escape is malformed.
-func percentDecode(s string) string {
-	if out, err := url.PathUnescape(s); err == nil {
-		return out
-	}
-	return s
-}
-
-// InputHeaders returns the names of the headers that a JWT filter with the given rules
-// reads, in lowercase.
-func InputHeaders(rules []JWTRuleSettings) []string {
-	names := []string{"origin", "access-control-request-method"}
-	for i := range rules {
-		for _, l := range rules[i].tokenLocations {
-			switch l.Kind {
-			case jwtrule.Header:
-				names = append(names, l.Name)
-			case jwtrule.Cookie:
-				names = append(names, "cookie")
-			case jwtrule.Param:
-			}
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }

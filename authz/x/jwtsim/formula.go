@@ -60,11 +60,8 @@ func ForwardView(v *solver.View, rules []JWTRuleSettings) {
 	var changed []solver.Attribute
 	for _, r := range rules {
 		keys = append(keys, r.Key())
-		if r.payloadHeader != "" {
-			changed = append(changed, solver.Header(r.payloadHeader))
-		}
-		for _, out := range r.claimHeaders {
-			changed = append(changed, solver.Header(out.GetHeader()))
+		for _, name := range r.Output.HeaderNames() {
+			changed = append(changed, solver.Header(name))
 		}
 		for _, l := range r.tokenLocations {
 			if l.Kind == jwtrule.Header && !r.ForwardsToken {

@@ -1,13 +1,11 @@
 package jwtsim
 
 import (
-	"encoding/base64"
-	"fmt"
 	"maps"
-	"math"
 	"slices"
-	"strconv"
 	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
@@ -19,77 +17,48 @@ import (
 // accepts the token, and removes the token unless that rule forwards it.
 func Forward(q *query.Query, rules []JWTRuleSettings, claims map[string]any) {
 	for i := range rules {
-		q.DelHeader(rules[i].payloadHeader)
-		for _, out := range rules[i].claimHeaders {
-			q.DelHeader(out.GetHeader())
+		for _, name := range rules[i].Output.HeaderNames() {
+			q.DelHeader(name)
 		}
+	}
+	if claims == nil {
+		return
 	}
 	if _, readers, _ := ExtractToken(q, rules); readers != nil {
 		rules = readers
 	}
 	rule, ok := RuleFor(rules, claims)
-	if claims == nil || !ok {
+	if !ok {
 		return
 	}
-	if rule.payloadHeader != "" {
-		// The issuer may order and space the JSON differently.
-		q.SetHeader(rule.payloadHeader, base64.RawURLEncoding.EncodeToString([]byte(FormatClaim(claims))))
-	}
-	for _, out := range rule.claimHeaders {
-		var value any = claims
-		for name := range strings.SplitSeq(out.GetClaim(), ".") {
-			object, _ := value.(map[string]any)
-			value = object[name]
-		}
-		if text := headerValue(value); text != "" {
-			q.SetHeader(out.GetHeader(), text)
+	r := request{q}
+	if len(rule.Output.HeaderNames()) > 0 {
+		converted, _ := jwtrule.ConvertClaims(claims) // They come from JSON.
+		headers, _ := rule.Output.Headers(converted, jwtrule.EncodePayload(claims))
+		for pair := range slices.Chunk(headers, 2) {
+			r.AddHeader(pair[0], pair[1])
 		}
 	}
 	if rule.ForwardsToken {
 		return
 	}
 	for _, l := range rule.tokenLocations {
-		if _, found := tokenAt(l, q); found && l.Kind == jwtrule.Header {
-			q.DelHeader(l.Name)
-		} else if found && l.Kind == jwtrule.Param {
-			path, params, _ := strings.Cut(q.Path, "?")
-			pairs := slices.DeleteFunc(strings.Split(params, "&"), func(p string) bool {
-				return strings.HasPrefix(p, l.Name+"=")
-			})
-			q.Path = strings.TrimSuffix(path+"?"+strings.Join(pairs, "&"), "?")
+		if l.Find(r).Found {
+			l.Remove(r)
 		}
 	}
 	q.Claims = nil
 }
 
-// OutputHeaders returns the headers that rules write from a token, in lowercase.
-func OutputHeaders(rules []JWTRuleSettings) (names []string) {
-	for i := range rules {
-		if name := rules[i].payloadHeader; name != "" {
-			names = append(names, strings.ToLower(name))
-		}
-		for _, out := range rules[i].claimHeaders {
-			names = append(names, strings.ToLower(out.GetHeader()))
-		}
+func outputOf(r *securityv1beta1.JWTRule) (o jwtrule.Output) {
+	// As in the proxy, a header that a token must not set is left out.
+	if name := r.GetOutputPayloadToHeader(); name != "" {
+		_ = o.SetPayloadHeader(name)
 	}
-	return names
-}
-
-// headerValue formats a claim for a header. It returns "" if the filter writes
-// no header for it.
-func headerValue(claim any) string {
-	switch v := claim.(type) {
-	case nil:
-		return ""
-	case string, bool:
-		return fmt.Sprint(v)
-	case float64:
-		if v >= 0 && v < math.MaxUint64 && v == math.Trunc(v) {
-			return strconv.FormatUint(uint64(v), 10)
-		}
-		return strconv.FormatFloat(v, 'f', 6, 64)
+	for _, to := range r.GetOutputClaimToHeaders() {
+		_ = o.AddClaimHeader(to.GetHeader(), strings.Split(to.GetClaim(), "."))
 	}
-	return base64.StdEncoding.EncodeToString([]byte(FormatClaim(claim)))
+	return o
 }
 
 // ClaimsFor returns a copy of claims from which r writes the output headers that
@@ -97,9 +66,9 @@ func headerValue(claim any) string {
 // those headers.
 func (r *JWTRuleSettings) ClaimsFor(q *query.Query, claims map[string]any) map[string]any {
 	found := false
-	for _, out := range r.claimHeaders {
-		if value, ok := q.Header(out.GetHeader()); ok {
-			claims = withClaim(claims, out.GetClaim(), value)
+	for _, out := range r.Output.ClaimHeaders() {
+		if value, ok := q.Header(out.Name); ok {
+			claims = withClaim(claims, out.Path, value)
 			found = true
 		}
 	}
@@ -109,10 +78,10 @@ func (r *JWTRuleSettings) ClaimsFor(q *query.Query, claims map[string]any) map[s
 	return claims
 }
 
-// withClaim returns a copy of claims with value at a dot-separated path.
-func withClaim(claims map[string]any, path string, value any) map[string]any {
-	name, rest, nested := strings.Cut(path, ".")
-	if nested {
+// withClaim returns a copy of claims with value at the given path.
+func withClaim(claims map[string]any, path []string, value any) map[string]any {
+	name, rest := path[0], path[1:]
+	if len(rest) > 0 {
 		object, _ := claims[name].(map[string]any)
 		value = withClaim(object, rest, value)
 	}

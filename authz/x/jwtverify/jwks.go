@@ -17,6 +17,8 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 )
 
 // minRSABits is the size of the smallest RSA key that crypto/rsa uses. Smaller
@@ -126,7 +128,7 @@ func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 // the member is missing, empty or not in base64url.
 func bytesField(s *structpb.Struct, name string) ([]byte, error) {
 	text, _ := stringField(s, name)
-	b, ok := decodeTokenSegment(strings.TrimRight(text, "="+asciiWhitespace))
+	b, ok := jwtrule.DecodeSegment(strings.TrimRight(text, "="+jwtrule.Whitespace))
 	if !ok || len(b) == 0 {
 		return nil, fmt.Errorf("%s is missing or is not in base64url", name)
 	}

@@ -58,7 +58,7 @@ type VerifiedToken struct {
 
 // PayloadJSON returns the token's payload as the issuer wrote it.
 func (t *VerifiedToken) PayloadJSON() []byte {
-	payload, _ := decodeTokenSegment(strings.Split(t.rawToken, ".")[1])
+	payload, _ := jwtrule.DecodeSegment(strings.Split(t.rawToken, ".")[1])
 	return payload
 }
 

@@ -1,7 +1,6 @@
 package jwtverify
 
 import (
-	"encoding/base64"
 	"math"
 	"strings"
 
@@ -44,7 +43,7 @@ func parseToken(text string) (*parsedToken, Status) {
 		return nil, StatusBadFormat
 	}
 	t := &parsedToken{rawToken: text, encodedPayload: second}
-	header, ok := decodeTokenSegment(first)
+	header, ok := jwtrule.DecodeSegment(first)
 	if !ok {
 		return nil, StatusBadHeaderBase64
 	}
@@ -61,7 +60,7 @@ func parseToken(text string) (*parsedToken, Status) {
 	if t.kid, ok = stringField(t.header, "kid"); !ok {
 		return nil, StatusBadKid
 	}
-	claims, ok := decodeTokenSegment(second)
+	claims, ok := jwtrule.DecodeSegment(second)
 	if !ok {
 		return nil, StatusBadPayloadBase64
 	}
@@ -71,7 +70,7 @@ func parseToken(text string) (*parsedToken, Status) {
 	if s := t.parseRegisteredClaims(); s != StatusValid {
 		return nil, s
 	}
-	if t.signature, ok = decodeTokenSegment(third); !ok {
+	if t.signature, ok = jwtrule.DecodeSegment(third); !ok {
 		return nil, StatusBadSignatureBase64
 	}
 	t.signedText = text[:len(first)+len(".")+len(second)]
@@ -130,25 +129,6 @@ func (c *registeredClaims) checkValidityPeriod(now, skew uint64) Status {
 		return StatusExpired
 	}
 	return StatusValid
-}
-
-// asciiWhitespace holds the characters that Envoy's base64 decoder skips.
-const asciiWhitespace = " \t\r\n\v\f"
-
-// decodeTokenSegment decodes one base64url segment of a token, with or without
-// padding. It returns false if the segment is invalid.
-func decodeTokenSegment(section string) ([]byte, bool) {
-	if strings.ContainsAny(section, asciiWhitespace) {
-		section = strings.Join(strings.Fields(section), "")
-	}
-	if bare := strings.TrimRight(section, "="); len(bare) != len(section) {
-		if len(section)%4 != 0 || len(section)-len(bare) > 2 {
-			return nil, false
-		}
-		section = bare
-	}
-	b, err := base64.RawURLEncoding.DecodeString(section)
-	return b, err == nil
 }
 
 // parseJSONObject parses b as a JSON object. It returns false if b is invalid,

@@ -64,13 +64,20 @@ var (
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
 
+func serviceYAML(name string) string {
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {selector: {app: app}, ports: [{name: http, port: 80}]}}\n", name)
+}
+
+// policyYAML returns an object of the given kind that targets service.
+func policyYAML(kind, service, suffix, spec string) string {
+	return fmt.Sprintf("---\n{apiVersion: security.istio.io/v1, kind: %s, metadata: {name: %s-%s, namespace: default}, "+
+		"spec: {targetRefs: [{kind: Service, group: '', name: %[2]s}], %[4]s}}\n", kind, service, suffix, spec)
+}
+
 // randomService returns the named Service with its policies.
 func randomService(r *rand.Rand, name string) string {
-	text := fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {selector: {app: app}, ports: [{name: http, port: 80}]}}\n", name)
-	add := func(kind, suffix, spec string) {
-		text += fmt.Sprintf("---\n{apiVersion: security.istio.io/v1, kind: %s, metadata: {name: %s-%s, namespace: default}, "+
-			"spec: {targetRefs: [{kind: Service, group: '', name: %[2]s}], %[4]s}}\n", kind, name, suffix, spec)
-	}
+	text := serviceYAML(name)
+	add := func(kind, suffix, spec string) { text += policyYAML(kind, name, suffix, spec) }
 	conditions := []string{
 		"key: source.principal, VALUES: [cluster.local/ns/default/sa/admin]",
 		"key: remote.ip, VALUES: [203.0.113.0/24]",

@@ -23,9 +23,10 @@ func (p prefixRemover) PrefixRewrite(string) authz.PrefixRewrite {
 // that a waypoint never sets it.
 func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	never := []string{
-		"PeerUnknown",    // tunnels always use mutual TLS
-		"ClaimsUnknown",  // the JWT filter has run
-		"PodDestination", // a waypoint has no policies for pods
+		"PeerUnknown",     // tunnels always use mutual TLS
+		"ClaimsUnknown",   // the JWT filter has run
+		"PodDestination",  // a waypoint has no policies for pods
+		"authentications", // only for policies from files
 	}
 	x := filtertest.New("GET", "/a")
 	x.Conn.TLS = true

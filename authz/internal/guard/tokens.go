@@ -1,0 +1,111 @@
+package guard
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
+	"github.com/gowaypoint/gowaypoint/authz/internal/serveropts"
+	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
+)
+
+// authenticate applies the RequestAuthentications of chain to c, once for all of its
+// requests. The result is not allowed if they reject it.
+func (p *Policies) authenticate(ctx context.Context, chain authz.Chain, c *Call) Decision {
+	r := c.Request
+	d := Decision{Allowed: true, caller: setup.Caller{Identity: r.FilterState}}
+	var given *setup.Token
+	if holder, ok := r.Metadata.(setup.TokenHolder); ok {
+		given = holder.Token()
+	}
+	for mesh := range serveropts.Meshes(chain) {
+		rules := authn.RulesOf(mesh)
+		if rules == nil || setup.AuthenticationOf(r, mesh) != nil {
+			continue
+		}
+		var a *setup.Authentication
+		if p.verifiesTokens() {
+			a = p.verifier(chain, rules).Verify(ctx, r)
+		} else {
+			a = mesh.Authenticate(setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers, Token: given})
+		}
+		if a.Status != 0 {
+			return Decision{Reason: a.Reason, TokenRejection: a}
+		}
+		setup.AddAuthentication(r, mesh, a)
+		d.Forwarded = append(d.Forwarded, &a.AtPod)
+		// The waypoint's token is the caller's too, even if the pod's filter does not see it.
+		for _, token := range [...]setup.ClaimSource{a.AtWaypoint.Token, a.AtPod.Token} {
+			if token != nil {
+				d.caller.Token = token
+			}
+		}
+	}
+	if d.Forwarded == nil && given != nil {
+		d.caller.Token = given
+	}
+	for _, variant := range c.Variants {
+		setup.CopyAuthentications(variant, r)
+	}
+	return d
+}
+
+// verifiesTokens reports whether the program leaves tokens to the server.
+func (p *Policies) verifiesTokens() bool { return p.missing&authz.FactClaims != 0 }
+
+// verifier returns the verifier for rules, which are among those of chain. After a reload, the
+// new verifiers take over the keys of the old ones, even if the source is not a watcher.
+func (p *Policies) verifier(chain authz.Chain, rules *authn.Rules) *authn.Verifier {
+	var previous []*authn.Verifier
+	if list := p.verifiers.Load(); list != nil {
+		previous = *list
+	}
+	hasRules := func(v *authn.Verifier) bool { return v.Rules() == rules }
+	if i := slices.IndexFunc(previous, hasRules); i >= 0 {
+		return previous[i]
+	}
+	var current []*authn.Verifier
+	for mesh := range serveropts.Meshes(chain) {
+		if r := authn.RulesOf(mesh); r != nil {
+			current = append(current, r.Verifier(p.client, cmp.Or(p.log, slog.Default()), previous))
+		}
+	}
+	p.verifiers.Store(&current)
+	return current[slices.IndexFunc(current, hasRules)]
+}
+
+// prepareTokens logs the problems of the RequestAuthentications of chain, which is newly loaded.
+func (p *Policies) prepareTokens(ctx context.Context, chain authz.Chain) {
+	hasRules := false
+	for mesh := range serveropts.Meshes(chain) {
+		rules := authn.RulesOf(mesh)
+		if rules == nil {
+			continue
+		}
+		hasRules = true
+		if p.verifiesTokens() {
+			p.verifier(chain, rules) // A new one logs invalid keys.
+		} else if rules.ClaimsProblem != "" {
+			if log, isNew := p.mark(firstSet(chain), rules); isNew {
+				log.WarnContext(ctx, "all tokens are rejected", "reason", rules.ClaimsProblem)
+			}
+		}
+	}
+	if !hasRules {
+		p.verifiers.Store(nil) // stops the renewal of their keys
+	}
+}
+
+// HasCaller reports whether an allowed request has an identity or a token.
+func (d *Decision) HasCaller() bool { return d.caller.Identity != nil || d.caller.Token != nil }
+
+// Context returns the context for the handler of an allowed request.
+func (d *Decision) Context(ctx context.Context) context.Context {
+	if !d.HasCaller() {
+		return ctx
+	}
+	return context.WithValue(ctx, setup.CallerKey{}, new(d.caller))
+}
