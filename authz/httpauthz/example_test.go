@@ -8,6 +8,7 @@ import (
 	"os"
 	"testing/fstest"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 )
@@ -82,4 +83,44 @@ func ExampleOptions_Request() {
 	// 1. ALLOW policies: no rule matches, so the request is denied
 	//    - shop/read, rules[0] (policies/cart.yaml:7) does not match
 	//        path is "/admin", expected "/cart/*"
+}
+
+// This example verifies a token, and reads its claims in the handler.
+func ExampleMiddleware_token() {
+	// A real rule has a jwksUri or a public key instead of this shared secret.
+	policies, err := policyfile.Parse(`
+apiVersion: security.istio.io/v1
+kind: RequestAuthentication
+metadata: {name: login, namespace: shop}
+spec:
+  jwtRules:
+  - issuer: login
+    jwks: '{"keys": [{"kty": "oct", "k": "YSBzZWNyZXQgdGhhdCBvbmx5IHRoaXMgZXhhbXBsZSBoYXM"}]}'
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: users, namespace: shop}
+spec:
+  rules:
+  - from: [{source: {requestPrincipals: ["login/*"]}}]
+`)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	greet := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintln(w, "hello,", authz.CallerFromContext(r.Context()).Claims["sub"])
+	})
+	handler := httpauthz.Middleware(greet, policies)
+
+	const claims = "eyJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJsb2dpbiIsInN1YiI6ImFubiJ9"
+	for _, signature := range []string{"itvE3Mn0rtMo3Fx15yzeYCkSbowWtKohLdx0rMtpH6E", "Zm9yZ2Vk"} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)
+		r.Header.Set("Authorization", "Bearer "+claims+"."+signature)
+		handler.ServeHTTP(w, r)
+		fmt.Print(w.Code, " ", w.Body)
+	}
+	// Output:
+	// 200 hello, ann
+	// 401 Jwt verification fails
 }

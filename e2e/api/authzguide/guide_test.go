@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -133,6 +134,19 @@ func TestPackagesAvoidNeedlessGRPCAndHTTPImports(t *testing.T) {
 			if strings.Contains(deps, "\n"+unwanted+"\n") {
 				t.Errorf("%s imports %s, want no such dependency", pkg, unwanted)
 			}
+		}
+	}
+}
+
+// TestLibraryNeedsNoFurtherModule verifies that verifying tokens takes no JWT
+// library, and none of Envoy's API.
+func TestLibraryNeedsNoFurtherModule(t *testing.T) {
+	const want = "github.com/gowaypoint/gowaypoint google.golang.org/protobuf"
+	for _, pkg := range []string{"authz", "authz/httpauthz"} {
+		modules := strings.Fields(runCommand(t, "../../..", "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", "./"+pkg))
+		slices.Sort(modules)
+		if got := strings.Join(slices.Compact(modules), " "); got != want {
+			t.Errorf("%s needs the modules %s, want %s", pkg, got, want)
 		}
 	}
 }
