@@ -14,13 +14,19 @@ func logLines(count int, path, members string) string {
 	return strings.Repeat(fmt.Sprintf(`{"method":"GET","authority":"cart","path":%q,%s}`+"\n", path, members), count)
 }
 
-// denyAll returns the sorted report for policies that deny every request in log.
+// denyAll returns the sorted report for policies that deny every request in log, but cannot
+// decide those for /unknown. The reason for each is its logged status.
 func denyAll(t *testing.T, log string) *traffic.ReplayReport {
 	t.Helper()
 	entries, _ := readLog(t, traffic.LogReaderOptions{}, log)
 	var report traffic.ReplayReport
 	for i := range entries {
-		report.Add(&entries[i], nil, traffic.ReplayResult{Decision: traffic.Denied})
+		e := &entries[i]
+		result := traffic.ReplayResult{Decision: traffic.Denied, Explain: func() string { return fmt.Sprint(e.Status) }}
+		if e.Path == "/unknown" {
+			result.Decision = traffic.Unknown
+		}
+		report.Add(e, nil, result)
 	}
 	report.SortGroups()
 	return &report
@@ -34,12 +40,17 @@ func TestReportListsNewDenialsFirst(t *testing.T) {
 		logLines(1, "/mostly-old", `"response_code":200`)+
 		logLines(2, "/refused-by-application", `"response_code":403,"response_code_details":"via_upstream"`)+
 		logLines(3, "/not-found", `"response_code":404`)+
+		logLines(5, "/unknown", `"response_code":200`)+
 		logLines(4, "/served", `"response_code":200`))
 	var got []string
 	for _, g := range report.Groups {
-		got = append(got, g.Path)
+		got = append(got, g.Path+" "+g.Reason)
 	}
-	want := []string{"/served", "/not-found", "/refused-by-application", "/mostly-old", "/old", "/old-without-details", "/old-grpc"}
+	want := []string{
+		"/served 200", "/not-found 404", "/refused-by-application 403", "/mostly-old 200",
+		"/unknown 200",
+		"/old 403", "/old-without-details 403", "/old-grpc 403",
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the groups are %q, want %q", got, want)
 	}
