@@ -35,11 +35,12 @@
 //
 // # Disconnects and bodies
 //
-// ztunnel forwards an application's close, half-close and TCP reset as
-// END_STREAM. The HTTP/1.1 server therefore forbids a half-close of its tunnel
-// until a protocol switch (message.HalfCloser). The connection's reader then
-// reports END_STREAM like a reset, so no goroutine has to watch the client. A
-// request that arrived just before it is forwarded first (disconnect.go).
+// ztunnel forwards an application's close and half-close as END_STREAM, and
+// before Istio 1.32 a TCP reset too, which is now CONNECT_ERROR. The HTTP/1.1
+// server therefore forbids a half-close of its tunnel until a protocol switch
+// (message.HalfCloser). The connection's reader then reports END_STREAM like a
+// reset, so no goroutine has to watch the client. A request that arrived just
+// before it is forwarded first (disconnect.go).
 //
 // Unless a filter reads it, a body stays in the message.Block that it was
 // received into until the other connection writes it (wire/h2/data.go). For

@@ -48,6 +48,7 @@ import (
 //	WHO writes TEXT                        send raw bytes; "|" is CRLF
 //	WHO resets [REFUSED_STREAM]            reset the request
 //	WHO closes, WHO resets-connection      half-close or reset the connection
+//	WHO resets-socket                      send what ztunnel makes of a TCP reset
 //	dial accept|refused|DURATION           accept, reject or delay new upstream tunnels
 //	fail-writes KIND                       fail writes to a client on the HBONE port; KIND
 //	                                       is headers, data, flush or end-stream

@@ -203,6 +203,8 @@ func (p *scriptedPeer) runCommand(line string) {
 		_ = p.stream.CloseWrite(&fields)
 	case verb == "closes":
 		_ = p.tunnel.CloseWrite()
+	case verb == "resets-socket":
+		p.tunnel.Reset(message.ConnectError)
 	case verb == "resets-connection", verb == "resets" && isHTTP1:
 		p.tunnel.Reset(message.Cancel)
 	case verb == "resets" && rest == "REFUSED_STREAM":

@@ -2,12 +2,14 @@ package ztunnel
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 const (
@@ -140,11 +143,17 @@ func (r *contractRun) doApp(action string) error {
 	case action == "closes":
 		return r.app.Close()
 	case action == "resets":
-		// A stand-in without a socket has only one way to close.
-		if tcp, ok := r.app.(*net.TCPConn); ok {
-			_ = tcp.SetLinger(0)
+		if tunnel, hasNoSocket := r.app.(interface{ Abort() }); hasNoSocket {
+			tunnel.Abort()
+			return nil
 		}
-		return r.app.Close()
+		return errors.Join(r.app.(*net.TCPConn).SetLinger(0), r.app.Close())
+	case action == "reads a reset":
+		_, err := r.app.Read(make([]byte, 1))
+		if _, isStreamReset := errors.AsType[*hbonepeer.ResetError](err); isStreamReset || errors.Is(err, syscall.ECONNRESET) {
+			return nil
+		}
+		return fmt.Errorf("got %v", err) //nolint:errorlint // err may be nil
 	case action == "half-closes":
 		return r.app.(interface{ CloseWrite() error }).CloseWrite()
 	case action == "cannot connect":

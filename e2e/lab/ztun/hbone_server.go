@@ -11,8 +11,6 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/net/http2"
-
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
@@ -134,9 +132,7 @@ func (s *Server) authorizeTunnel(
 	if err != nil {
 		return nil, err
 	}
-	return s.MeshConfig.AuthorizeAndWatchConn(ConnInfoForAuthz{strings.TrimPrefix(client, "spiffe://"), from, to}, func() {
-		st.Reset(http2.ErrCodeCancel)
-	})
+	return s.MeshConfig.AuthorizeAndWatchConn(ConnInfoForAuthz{strings.TrimPrefix(client, "spiffe://"), from, to}, st.Abort)
 }
 
 // relay copies data between application and st until both directions have

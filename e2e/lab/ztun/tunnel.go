@@ -14,10 +14,10 @@ type tunnelConn struct {
 	authority string
 }
 
-// Read treats a reset as EOF, because ztunnel forwards it as a half-close.
+// Read treats a reset without an error as EOF, because ztunnel forwards it as a half-close.
 func (t tunnelConn) Read(p []byte) (int, error) {
 	n, err := t.Tunnel.Read(p)
-	if _, reset := errors.AsType[*hbonepeer.ResetError](err); reset {
+	if reset, ok := errors.AsType[*hbonepeer.ResetError](err); ok && !reset.IsAbort() {
 		err = io.EOF
 	}
 	return n, err

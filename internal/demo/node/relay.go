@@ -1,28 +1,48 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"sync"
+	"syscall"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // relay copies data between the tunnel t and an application's connection as
-// ztunnel does. Whatever ends one direction, the receiver sees a half-close. If
-// the waypoint is still sending when both have ended, t is reset with code.
+// ztunnel does. A TCP reset from the application becomes CONNECT_ERROR, and a
+// stream reset with an error becomes a TCP reset. Whatever else ends one
+// direction, the receiver sees a half-close. If the waypoint is still sending
+// when both have ended, t is reset with code.
 func relay(t message.TransportConn, app *net.TCPConn, code message.ResetCode) {
+	forward := func(dst io.Writer, src io.Reader) {
+		if _, err := io.Copy(dst, src); isAbort(err) {
+			t.Reset(message.ConnectError)
+			_ = app.SetLinger(0)
+			_ = app.Close()
+		}
+	}
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		_, _ = io.Copy(app, t)
+		forward(app, t)
 		_ = app.CloseWrite()
 	})
-	_, _ = io.Copy(t, app)
+	forward(t, app)
 	_ = t.CloseWrite()
 	wg.Wait()
 	t.Reset(code)
 	_ = app.Close()
+}
+
+// isAbort reports whether ztunnel ends both directions at once after a copy has
+// failed with err. It takes NO_ERROR, CANCEL and a broken pipe for a close.
+func isAbort(err error) bool {
+	if reset, ok := errors.AsType[*message.ResetError](err); ok {
+		return reset.ResetByPeer && reset.Code != message.NoError && reset.Code != message.Cancel
+	}
+	return errors.Is(err, syscall.ECONNRESET)
 }
 
 // socketPair returns the two ends of a TCP connection on loopback.

@@ -41,6 +41,11 @@ type Stream struct {
 // A ResetError reports that the peer reset a tunnel.
 type ResetError struct{ Code http2.ErrCode }
 
+// IsAbort reports whether ztunnel passes e on as a TCP reset, and not as a close.
+func (e *ResetError) IsAbort() bool {
+	return e.Code != http2.ErrCodeNo && e.Code != http2.ErrCodeCancel
+}
+
 func (e *ResetError) Error() string { return "reset by the peer: " + e.Code.String() }
 
 // ErrConnFull is returned by [Conn.Connect] and [Conn.Open] if the connection

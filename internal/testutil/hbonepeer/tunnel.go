@@ -7,7 +7,10 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"syscall"
 	"time"
+
+	"golang.org/x/net/http2"
 )
 
 // A Tunnel is a [Stream] as an application behind ztunnel uses it. Unlike a
@@ -38,14 +41,29 @@ func (t Tunnel) Close() error {
 	return nil
 }
 
+// Abort ends the stream as ztunnel does when the application resets its socket.
+func (t Tunnel) Abort() { t.Reset(http2.ErrCodeConnect) }
+
 // Relay copies data between the tunnel and an application's connection as
-// ztunnel does, and closes both when both directions have ended. Whatever ends
-// one direction, the receiver sees a half-close.
+// ztunnel does, and closes both when both directions have ended. A TCP reset
+// from the application becomes CONNECT_ERROR, and a stream reset with an error
+// becomes a TCP reset. Whatever else ends one direction, the receiver sees a
+// half-close.
 func (t Tunnel) Relay(app net.Conn) {
+	abortOn := func(err error) {
+		if !isAbort(err) {
+			return
+		}
+		t.Abort()
+		if tcp, ok := app.(*net.TCPConn); ok {
+			_ = tcp.SetLinger(0)
+		}
+		_ = app.Close()
+	}
 	appEnded := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		t.copy(app, t.Stream)
+		abortOn(t.copy(app, t.Stream))
 		if half, ok := app.(interface{ CloseWrite() error }); ok {
 			_ = half.CloseWrite()
 		}
@@ -57,7 +75,7 @@ func (t Tunnel) Relay(app net.Conn) {
 			_ = app.Close()
 		}
 	})
-	t.copy(t.Stream, app)
+	abortOn(t.copy(t.Stream, app))
 	_ = t.CloseWrite()
 	close(appEnded)
 	wg.Wait()
@@ -65,12 +83,22 @@ func (t Tunnel) Relay(app net.Conn) {
 	_ = app.Close()
 }
 
+// isAbort reports whether ztunnel ends both directions at once after a copy has
+// failed with err. It takes NO_ERROR, CANCEL and a broken pipe for a close.
+func isAbort(err error) bool {
+	if reset, ok := errors.AsType[*ResetError](err); ok {
+		return reset.IsAbort()
+	}
+	return errors.Is(err, syscall.ECONNRESET)
+}
+
 // copy copies until either side ends or fails. Its buffer shrinks with the
 // window, for tests that measure the heap.
-func (t Tunnel) copy(dst io.Writer, src io.Reader) {
+func (t Tunnel) copy(dst io.Writer, src io.Reader) error {
 	buf := make([]byte, min(32<<10, t.conn.streamWindow/2))
 	// The wrappers hide ReadFrom and WriteTo, which allocate their own buffers.
-	_, _ = io.CopyBuffer(struct{ io.Writer }{dst}, struct{ io.Reader }{src}, buf)
+	_, err := io.CopyBuffer(struct{ io.Writer }{dst}, struct{ io.Reader }{src}, buf)
+	return err
 }
 
 // LocalAddr returns an empty address, because a tunnel has no socket address.

@@ -33,10 +33,10 @@
 // because the start of the next request is unknown.
 //
 // As in Envoy, the end of the client's stream aborts an unfinished exchange,
-// and the stream's OnReset callback reports it. ztunnel forwards a close, a
-// half-close and a TCP reset in the same way, so a client that still waits for
-// its response cannot be told from one that is gone. A half-close is allowed
-// again after a protocol switch.
+// and the stream's OnReset callback reports it. ztunnel forwards a close and a
+// half-close in the same way, so a client that still waits for its response
+// cannot be told from one that is gone. A half-close is allowed again after a
+// protocol switch.
 //
 // # Client
 //

@@ -66,6 +66,9 @@ func truncatedError(err error) error {
 	case message.AsMalformed(err) != nil:
 		return err
 	}
+	if r, ok := errors.AsType[*message.ResetError](err); ok { // of the enclosing tunnel
+		return r.Truncated()
+	}
 	return connLostError(fmt.Errorf("%w: %w", io.ErrUnexpectedEOF, err))
 }
 

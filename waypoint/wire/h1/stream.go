@@ -1,6 +1,7 @@
 package h1
 
 import (
+	"errors"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -140,10 +141,14 @@ func (s *stream) resetCauseOr(err error) error {
 	if err == nil || err == io.EOF || message.AsMalformed(err) != nil {
 		return err
 	}
-	if e := s.resetErr.Load(); e != nil {
-		return e
+	cause := s.resetErr.Load()
+	switch {
+	case cause == nil:
+		return err
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return cause.Truncated()
 	}
-	return err
+	return cause
 }
 
 // Read reads body bytes. It returns a [*message.MalformedError] for an invalid

@@ -1,6 +1,7 @@
 package h2
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"sync"
@@ -76,6 +77,18 @@ func (r *frameReader) init(c *Conn) {
 	})
 }
 
+// truncatedError returns the error for a transport that failed with err in the
+// middle of a frame.
+func truncatedError(err error) error {
+	if r, ok := errors.AsType[*message.ResetError](err); ok { // of the enclosing tunnel
+		return r.Truncated()
+	}
+	if err == io.EOF { //nolint:errorlint // io.Reader returns it unwrapped
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
 // readLoop processes prefix and then reads frames from the transport until the
 // connection ends. It returns the error that ended it.
 func (c *Conn) readLoop(prefix []byte) error {
@@ -95,8 +108,8 @@ func (c *Conn) readLoop(prefix []byte) error {
 			return err
 		}
 		if readErr != nil {
-			if readErr == io.EOF && buffered > used { //nolint:errorlint // io.Reader returns it unwrapped
-				return io.ErrUnexpectedEOF
+			if buffered > used {
+				return truncatedError(readErr)
 			}
 			return readErr
 		}

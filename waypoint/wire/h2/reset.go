@@ -165,6 +165,9 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetP
 	r.mu.Lock()
 	if keep != keepWholeMessage && r.err == nil {
 		r.err = e
+		if r.nextUnreadHeaders != nil { // The reader must learn that a message had begun.
+			r.err = e.Truncated()
+		}
 	}
 	// The headers of a malformed request identify it in the log.
 	if keep == keepNothing && !s.isMalformedRequestLocked() {
