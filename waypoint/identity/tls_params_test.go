@@ -19,18 +19,18 @@ func TestCompileTLSParams(t *testing.T) {
 		params         string
 		server, client string
 	}{
-		{`{}`, "1.2-1.3 [X25519 CurveP256] []", "1.2-1.2 [X25519 CurveP256] []"},
+		{`{}`, "1.2-1.3 [X25519MLKEM768 X25519 CurveP256] []", "1.2-1.2 [X25519MLKEM768 X25519 CurveP256] []"},
 		{
-			`{"tls_minimum_protocol_version":"TLSv1_3"}`, "1.3-1.3 [X25519 CurveP256] []",
-			"1.3-1.3 [X25519 CurveP256] []",
+			`{"tls_minimum_protocol_version":"TLSv1_3"}`, "1.3-1.3 [X25519MLKEM768 X25519 CurveP256] []",
+			"1.3-1.3 [X25519MLKEM768 X25519 CurveP256] []",
 		},
 		{
-			`{"tls_maximum_protocol_version":"TLSv1_3"}`, "1.2-1.3 [X25519 CurveP256] []",
-			"1.2-1.3 [X25519 CurveP256] []",
+			`{"tls_maximum_protocol_version":"TLSv1_3"}`, "1.2-1.3 [X25519MLKEM768 X25519 CurveP256] []",
+			"1.2-1.3 [X25519MLKEM768 X25519 CurveP256] []",
 		},
 		{
-			`{"tls_minimum_protocol_version":"TLSv1_1"}`, "1.1-1.3 [X25519 CurveP256] []",
-			"1.1-1.2 [X25519 CurveP256] []",
+			`{"tls_minimum_protocol_version":"TLSv1_1"}`, "1.1-1.3 [X25519MLKEM768 X25519 CurveP256] []",
+			"1.1-1.2 [X25519MLKEM768 X25519 CurveP256] []",
 		},
 		{
 			`{"tls_minimum_protocol_version":"TLSv1_3","tls_maximum_protocol_version":"TLSv1_2"}`, "above the maximum",
@@ -39,19 +39,19 @@ func TestCompileTLSParams(t *testing.T) {
 		{`{"ecdh_curves":["P-384","X448"]}`, "1.2-1.3 [CurveP384] []", "1.2-1.2 [CurveP384] []"},
 		{`{"ecdh_curves":["X448"]}`, "ecdh_curves: none of", "ecdh_curves: none of"},
 		{`{"cipher_suites":["[ECDHE-RSA-AES128-GCM-SHA256|ECDHE-RSA-CHACHA20-POLY1305]","PSK-AES128-CBC-SHA"]}`,
-			"1.2-1.3 [X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 " +
+			"1.2-1.3 [X25519MLKEM768 X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 " +
 				"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]",
-			"1.2-1.2 [X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 " +
+			"1.2-1.2 [X25519MLKEM768 X25519 CurveP256] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 " +
 				"TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256]"},
 		{
-			`{"cipher_suites":["AES128-SHA"]}`, "1.2-1.3 [X25519 CurveP256] [TLS_RSA_WITH_AES_128_CBC_SHA]",
-			"1.2-1.2 [X25519 CurveP256] [TLS_RSA_WITH_AES_128_CBC_SHA]",
+			`{"cipher_suites":["AES128-SHA"]}`, "1.2-1.3 [X25519MLKEM768 X25519 CurveP256] [TLS_RSA_WITH_AES_128_CBC_SHA]",
+			"1.2-1.2 [X25519MLKEM768 X25519 CurveP256] [TLS_RSA_WITH_AES_128_CBC_SHA]",
 		},
 		{`{"cipher_suites":["PSK-AES128-CBC-SHA"]}`, "cipher_suites: none of", "cipher_suites: none of"},
 		// The list applies only to TLS 1.2.
 		{
 			`{"cipher_suites":["PSK-AES128-CBC-SHA"],"tls_minimum_protocol_version":"TLSv1_3"}`,
-			"1.3-1.3 [X25519 CurveP256] []", "1.3-1.3 [X25519 CurveP256] []",
+			"1.3-1.3 [X25519MLKEM768 X25519 CurveP256] []", "1.3-1.3 [X25519MLKEM768 X25519 CurveP256] []",
 		},
 		{
 			`{"cipher_suites":["ECDHE-RSA-AES128-GCM-SHA256","ECDHE-RSA-CHACHA20-POLY1305"],"compliance_policies":["FIPS_202205"]}`,

@@ -151,9 +151,8 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 			} else if cs.Version != tls.VersionTLS13 {
 				t.Errorf("TLS version = %s, want TLS 1.3", tls.VersionName(cs.Version))
 			}
-			if cs.CurveID != tls.X25519 {
-				t.Errorf("key exchange = %v, want X25519, because the hybrid one costs ztunnel a round trip",
-					cs.CurveID)
+			if cs.CurveID != tls.X25519MLKEM768 {
+				t.Errorf("key exchange = %v, want X25519MLKEM768, as with Envoy", cs.CurveID)
 			}
 		})
 	}
