@@ -26,6 +26,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -181,7 +182,8 @@ func (d *ConfigDump) readSection(s *dumpSection) error {
 		}
 	case "ClustersConfigDump":
 		for _, c := range slices.Concat(s.Clusters, s.WarmingClusters) { // warming replaces active
-			errs = append(errs, d.addResource(config.TypeCluster, c.Cluster))
+			cluster, err := withoutConnectWait(c.Cluster)
+			errs = append(errs, err, d.addResource(config.TypeCluster, cluster))
 		}
 	case "EndpointsConfigDump":
 		for _, e := range s.DynamicEndpointConfigs {
