@@ -2,7 +2,6 @@ package istio
 
 import (
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -12,13 +11,12 @@ import (
 // release.
 //
 // Differences between releases were found by reading the source code of 1.24.0
-// through 1.31.0-rc.0, the main branch of November 2026, and the release notes
-// up to 1.32. For V124, V127 and V132, tests compare the output for each policy
-// with the output of istiod's own code.
+// through 1.32.3. For V124, V127 and the newest release, tests compare the output
+// for each policy with the output of istiod's own code.
 type Version uint16
 
-// These constants name the releases that the output is tested against (1.24.0,
-// 1.27.0 and 1.32.0), as well as 1.31.0.
+// These constants name the newest known release, 1.32.3, and the first releases
+// of some minor versions.
 const (
 	Newest Version = 0
 	V124   Version = 24 << 8
@@ -27,70 +25,85 @@ const (
 	V132   Version = 32 << 8
 )
 
+// newestKnownVersion is the release that [Newest] stands for. A test compares it
+// with the release that the tests link.
+const newestKnownVersion = V132 + 3
+
 // oldestSupportedVersion is the first release with service waypoints in their
 // current form.
 const oldestSupportedVersion = V124
 
 // ParseVersion parses an Istio version such as "1.27.3", "v1.27" or
 // "1.29.1-distroless". The empty string yields [Newest]. A version without a
-// patch number means the first release of that minor version. A minor version
-// after 1.32 is treated as 1.32; use [EffectiveVersion] to detect that case. A
-// version before 1.24 is an error.
+// patch number means the first release of that minor version. A release after
+// the newest known one is treated as that one; use [EffectiveVersion] to detect
+// that case. A version before 1.24 is an error.
 func ParseVersion(s string) (Version, error) {
+	v, _, err := parseVersion(s)
+	return min(v, newestKnownVersion), err
+}
+
+// parseVersion is like [ParseVersion], but also returns releases that are newer
+// than any known one, and reports whether s has a patch number.
+func parseVersion(s string) (v Version, hasPatch bool, err error) {
 	if s == "" {
-		return Newest, nil
+		return Newest, false, nil
 	}
 	number, _, _ := strings.Cut(strings.TrimPrefix(s, "v"), "-")
 	parts := strings.Split(number, ".")
 	bad := fmt.Errorf("invalid Istio version %q: expected a version such as 1.27.3", s)
 	if len(parts) < 2 || len(parts) > 3 {
-		return 0, bad
+		return 0, false, bad
 	}
 	var n [3]uint64
 	for i, p := range parts {
-		var err error
 		if n[i], err = strconv.ParseUint(p, 10, 16); err != nil {
-			return 0, bad
+			return 0, false, bad
 		}
 	}
 	if n[0] != 1 {
-		return 0, bad
+		return 0, false, bad
 	}
-	v := Version(min(n[1], 255)<<8 | min(n[2], 255))
+	v = Version(min(n[1], 255)<<8 | min(n[2], 255))
 	if v < oldestSupportedVersion {
-		return 0, fmt.Errorf("unsupported Istio version %q: must be 1.24 or later", s)
+		return 0, false, fmt.Errorf("unsupported Istio version %q: must be 1.24 or later", s)
 	}
-	if v>>8 > V132>>8 {
-		return V132, nil
-	}
-	return v, nil
+	return v, len(parts) == 3, nil
 }
 
 // EffectiveVersion reports whether the Istio version s is newer than the newest
-// minor version that this package supports. If so, [ParseVersion] treats s as
-// that version, and EffectiveVersion returns its name, such as "1.32". Use it to
-// warn the user about the substitution.
+// release that this package knows. If so, [ParseVersion] treats s as that release,
+// and EffectiveVersion returns its name, such as "1.32.3". Use it to warn the user
+// about the substitution.
 func EffectiveVersion(s string) (known string, ok bool) {
-	v, err := ParseVersion(s)
-	if err != nil || v != V132 {
+	if v, _, _ := parseVersion(s); v <= newestKnownVersion {
 		return "", false
 	}
-	number, _, _ := strings.Cut(strings.TrimPrefix(s, "v"), "-")
-	return "1.32", s != "" && number != "1.32" && number != "1.32.0"
+	return newestKnownVersion.String(), true
+}
+
+// NamesPatch reports whether the Istio version s leaves no doubt about which of the
+// known patch releases is meant. It is false for "" and "1.31". It is true for
+// "1.31.4", and for any version that is newer than all known ones.
+func NamesPatch(s string) bool {
+	v, hasPatch, _ := parseVersion(s)
+	return hasPatch || v > newestKnownVersion
 }
 
 // String returns the version number, such as "1.27.3".
 func (v Version) String() string {
 	v = v.orNewest()
-	return fmt.Sprintf("1.%d.%d", v>>8, v&0xff)
+	return fmt.Sprintf("1.%d.%d", v.minor(), v&0xff)
 }
 
 func (v Version) orNewest() Version {
 	if v == Newest {
-		return V132
+		return newestKnownVersion
 	}
 	return v
 }
+
+func (v Version) minor() Version { return v >> 8 }
 
 // hasChange reports whether v includes a change that first appeared in the
 // given releases. For a backported fix, pass the first fixed release of each
@@ -99,7 +112,7 @@ func (v Version) orNewest() Version {
 func (v Version) hasChange(releases ...Version) bool {
 	v = v.orNewest()
 	for _, r := range releases {
-		if v>>8 == r>>8 {
+		if v.minor() == r.minor() {
 			return v >= r
 		}
 	}
@@ -207,37 +220,4 @@ func (v Version) readsPeerIP() bool {
 // annotation, so ztunnel enforces dry-run policies.
 func (v Version) omitsZtunnelDryRun() bool {
 	return v.hasChange(newVersion(25, 2))
-}
-
-// ztunnelPolicyFixes returns the first releases in which ztunnel treats
-// "selector: {}" like no selector (GHSA-6v6w-3mxm-pq9g), and enforces trust
-// domains (CVE-2026-145367). The preceding patch releases have an incomplete fix
-// for trust domains, which is not modeled.
-func ztunnelPolicyFixes() []Version {
-	return []Version{newVersion(30, 10), newVersion(31, 6), newVersion(32, 2)}
-}
-
-// releasesFixingZtunnelPolicies lists ztunnelPolicyFixes for use in messages.
-const releasesFixingZtunnelPolicies = "1.30.10, 1.31.6 and 1.32.2"
-
-// hasZtunnelPolicyFixes reports whether ztunnel enforces empty selectors and
-// trust domains in release v. The release notes do not say how it matches a
-// trust domain, so it is assumed to do that as Envoy does, but without aliases.
-func (v Version) hasZtunnelPolicyFixes() bool { return v.hasChange(ztunnelPolicyFixes()...) }
-
-// ChangesAtZtunnel returns the later patch release of v's minor version from
-// which ztunnel enforces p differently than in v. It returns false if there is
-// no such release.
-func (v Version) ChangesAtZtunnel(p *Policy) (Version, bool) {
-	isAffected := SelectsNobody(p.Spec.GetSelector()) || slices.ContainsFunc(p.Spec.GetRules(), testsTrustDomain)
-	if !isAffected || len(targetRefs(p.Spec)) > 0 {
-		return 0, false
-	}
-	v = v.orNewest()
-	for _, fixed := range ztunnelPolicyFixes() {
-		if v>>8 == fixed>>8 && v < fixed {
-			return fixed, true
-		}
-	}
-	return 0, false
 }

@@ -7,8 +7,8 @@ func TestParseVersion(t *testing.T) {
 		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": newVersion(27, 3),
 		"1.29.1-distroless": newVersion(29, 1),
 		"1.31.0-rc.0":       newVersion(31, 0), "1.32.0": V132, "1.32.1": newVersion(32, 1),
-		"1.32.9": newVersion(32, 9), "1.40.2": V132,
-		"1.28.300": newVersion(28, 255), "1.300": V132,
+		"1.32.9": newestKnownVersion, "1.40.2": newestKnownVersion,
+		"1.28.300": newVersion(28, 255), "1.300": newestKnownVersion,
 	} {
 		if got, err := ParseVersion(s); err != nil || got != want {
 			t.Errorf("ParseVersion(%q) = %v, %v, want %v", s, got, err, want)
@@ -22,8 +22,19 @@ func TestParseVersion(t *testing.T) {
 	if got := newVersion(27, 3).String(); got != "1.27.3" {
 		t.Errorf(`version = %q, want "1.27.3"`, got)
 	}
-	if Newest.String() != V132.String() {
-		t.Errorf("Newest = %v, want %v", Newest, V132)
+	if Newest.String() != "1.32.3" {
+		t.Errorf("Newest = %v, want 1.32.3", Newest)
+	}
+}
+
+func TestNamesPatch(t *testing.T) {
+	for s, want := range map[string]bool{
+		"": false, "1.31": false, "1.32": false, "latest": false,
+		"1.31.4": true, "v1.32.0-distroless": true, "1.32.9": true, "1.33": true, "1.33.0": true,
+	} {
+		if got := NamesPatch(s); got != want {
+			t.Errorf("NamesPatch(%q) = %v, want %v", s, got, want)
+		}
 	}
 }
 
@@ -32,8 +43,8 @@ func TestParseVersion(t *testing.T) {
 // release.
 func TestEffectiveVersion(t *testing.T) {
 	for s, want := range map[string]string{
-		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.2": "", "1.33": "1.32",
-		"v1.40.2": "1.32", "latest": "",
+		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.3": "", "1.33": "1.32.3",
+		"1.32.4": "1.32.3", "v1.40.2": "1.32.3", "latest": "",
 	} {
 		if got, ok := EffectiveVersion(s); (got != want && ok) || ok != (want != "") {
 			t.Errorf("%q: taken as %q, %v, want %q", s, got, ok, want)

@@ -120,6 +120,7 @@ func (a *RequestAuthentication) attachmentErrors(t *Target) []error {
 		return []error{a.wrapError(errors.New("contains invalid UTF-8"))}
 	}
 	pv := policyValidator{version: t.Version, wrapError: a.wrapError}
+	pv.checkFieldsOutsideRules(a.Spec)
 	if !t.Unvalidated {
 		pv.checkAttachment(a.Spec)
 	}
@@ -128,6 +129,7 @@ func (a *RequestAuthentication) attachmentErrors(t *Target) []error {
 
 func (a *RequestAuthentication) ruleErrors(t *Target) []error {
 	pv := policyValidator{version: t.Version, wrapError: a.wrapError}
+	pv.checkFields(a.Spec)
 	for i, r := range a.Spec.GetJwtRules() {
 		pv.checkJWTRule(fmt.Sprintf("jwtRules[%d]", i), r, t.Unvalidated)
 	}
@@ -285,7 +287,11 @@ func (pv *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule,
 		pv.addError(path+".spaceDelimitedClaims",
 			fmt.Errorf("not supported by istiod %s; requires 1.28 or later", pv.version))
 	}
-	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !pv.version.canRequireJWT() {
+	switch presence := r.GetPresence(); {
+	case presence == securityv1beta1.JWTRule_OPTIONAL:
+	case presence != securityv1beta1.JWTRule_REQUIRED:
+		pv.addError(path+".presence", fmt.Errorf("invalid value %s: must be OPTIONAL or REQUIRED", presence))
+	case !pv.version.canRequireJWT():
 		pv.addError(path+".presence", fmt.Errorf("not supported by istiod %s; requires 1.32 or later", pv.version))
 	}
 	if unvalidated {

@@ -49,8 +49,8 @@ func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []
 		},
 		{
 			fieldPath:         path + ".trustDomains",
-			values:            t.expandTrustDomains(s.GetTrustDomains()),
-			notValues:         t.expandTrustDomains(s.GetNotTrustDomains()),
+			values:            expandTrustDomains(s.GetTrustDomains(), t.target.TrustDomains),
+			notValues:         expandTrustDomains(s.GetNotTrustDomains(), t.target.TrustDomains),
 			buildValueMatcher: t.trustDomainPrincipal,
 		},
 		{
@@ -93,8 +93,8 @@ func (t *ruleTranslator) translatePrincipalCondition(
 		f.buildValueMatcher = t.serviceAccountPrincipal
 	case key == "source.trustDomain" && t.target.Version.supportsTrustDomains():
 		f.buildValueMatcher = t.trustDomainPrincipal
-		f.values = t.expandTrustDomains(f.values)
-		f.notValues = t.expandTrustDomains(f.notValues)
+		f.values = expandTrustDomains(f.values, t.target.TrustDomains)
+		f.notValues = expandTrustDomains(f.notValues, t.target.TrustDomains)
 	case key == "source.principal":
 		f.buildValueMatcher = t.identityPrincipal
 		f.values = t.expandAliases(f.values)
@@ -238,6 +238,11 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 
 func (t *ruleTranslator) namespacePrincipal(v string) (*rbacv3.Principal, error) {
 	parts := strings.Split(v, "*")
+	hasOneOuterWildcard := len(parts) == 2 && slices.Contains(parts, "")
+	if t.target.isZtunnel() && !hasOneOuterWildcard {
+		// ztunnel takes any other wildcard literally.
+		return peerIdentityPrincipal(regexMatcher(".*/ns/" + regexp.QuoteMeta(v) + "/.*"))
+	}
 	for i := range parts {
 		parts[i] = t.policyValueAsRegex(parts[i], t.target.Version.escapesIdentitiesInRegex(),
 			releasesEscapingNamesInRegex)

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
 
@@ -231,53 +230,6 @@ func TestExpandPrincipalAliases(t *testing.T) {
 	} {
 		if got := strings.Join(tr.expandAliases([]string{principal}), " "); got != want {
 			t.Errorf("expandAliases(%q) = %s, want %s", principal, got, want)
-		}
-	}
-}
-
-// TestRulesReducedForZtunnel verifies which part of each policy rule is left
-// for ztunnel, which cannot evaluate HTTP attributes. It also verifies that
-// trust domain aliases are not expanded for ztunnel. An expected value of ""
-// means that the whole rule is dropped.
-func TestRulesReducedForZtunnel(t *testing.T) {
-	ztunnel := Target{
-		Workload:     &Workload{Namespace: "default", Mode: Ambient},
-		TrustDomains: []string{"cluster.local", "old.test"},
-	}
-	plain := helloworldTarget
-	plain.TCP = true
-	only := func(r *Rules) *rbacv3.Policy {
-		const key = "ns[default]-policy[p]-rule[0]"
-		if r.Deny.Enforced != nil {
-			return r.Deny.Enforced.GetPolicies()[key]
-		}
-		return r.Allow.Enforced.GetPolicies()[key]
-	}
-	for _, c := range []struct{ action, rule, want string }{
-		{
-			"ALLOW", `{from: [{source: {principals: [old.test/ns/a/sa/b]}}]}`,
-			`{from: [{source: {principals: [old.test/ns/a/sa/b]}}]}`,
-		},
-		{"ALLOW", `{to: [{operation: {notPorts: ["80"]}}]}`, `{to: [{operation: {notPorts: ["80"]}}]}`},
-		{"ALLOW", `{to: [{operation: {ports: ["80"], methods: [GET]}}]}`, ``},
-		{"DENY", `{to: [{operation: {ports: ["80"], methods: [GET]}}]}`, `{to: [{operation: {ports: ["80"]}}]}`},
-		{
-			"DENY", `{to: [{operation: {ports: ["80"]}}, {operation: {methods: [GET]}}]}`,
-			`{to: [{operation: {ports: ["80"]}}]}`,
-		},
-		{
-			"DENY", `{from: [{source: {namespaces: [a], trustDomains: [b], notTrustDomains: [c]}}]}`,
-			`{from: [{source: {namespaces: [a]}}]}`,
-		},
-	} {
-		got := only(mustCompile(t, ztunnel, parsePolicy(t, "default", `action: `+c.action+`, rules: [`+c.rule+`]`)))
-		var want *rbacv3.Policy
-		if c.want != "" {
-			want = only(mustCompile(t, plain,
-				parsePolicy(t, "default", helloworldTargetRefs+`, action: `+c.action+`, rules: [`+c.want+`]`)))
-		}
-		if !proto.Equal(got, want) {
-			t.Errorf("%s %s: ztunnel rules = %v, want %v", c.action, c.rule, got, want)
 		}
 	}
 }

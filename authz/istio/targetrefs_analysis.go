@@ -298,8 +298,7 @@ func (an *analyzer) hasAllowPolicy(w *Workload) bool {
 				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 {
 					return true
 				}
-				return len(an.version.clientIdentityFieldPaths(r)) == 0 &&
-					!an.version.analyzeRuleForZtunnel(r, true).ruleNeverMatches
+				return len(an.version.clientIdentityFieldPaths(r)) == 0 && p.atZtunnel(an.version, r).rule != nil
 			})
 		}
 	}

@@ -10,6 +10,9 @@ import (
 const defaultTrustDomain = "cluster.local"
 
 func (t *ruleTranslator) expandAliases(principals []string) []string {
+	if t.target.isZtunnel() {
+		return principals // [Target.convertForZtunnel] has expanded them, if the release does.
+	}
 	return ExpandAliases(principals, t.target.TrustDomains)
 }
 
@@ -44,8 +47,9 @@ func ExpandAliases(principals, domains []string) []string {
 
 // expandTrustDomains returns the list domains with trust domain aliases
 // expanded. An entry that is the mesh's trust domain or one of its aliases is
-// replaced with the trust domain and all aliases. Duplicates are removed.
-func (t *ruleTranslator) expandTrustDomains(domains []string) []string {
+// replaced with the trust domain and all aliases. own lists those. Duplicates are
+// removed.
+func expandTrustDomains(domains, own []string) []string {
 	var out []string
 	add := func(d string) {
 		if !slices.Contains(out, d) {
@@ -53,11 +57,11 @@ func (t *ruleTranslator) expandTrustDomains(domains []string) []string {
 		}
 	}
 	for _, d := range domains {
-		if !slices.Contains(t.target.TrustDomains, d) {
+		if !slices.Contains(own, d) {
 			add(d)
 			continue
 		}
-		for _, alias := range t.target.TrustDomains {
+		for _, alias := range own {
 			add(alias)
 		}
 	}

@@ -80,7 +80,7 @@ func AllRuleDefinitions() []RuleDefinition {
 
 		{
 			findingid.ForeignDomainAtZtunnel, Warning,
-			"a principal uses cluster.local, but the mesh has another trust domain and only ztunnel enforces the policy",
+			"a principal relies on cluster.local or another alias, which ztunnel expands only since Istio 1.30.9, 1.31.5 and 1.32.1",
 		},
 		{findingid.NotAtWaypoint, Info, "a policy has no targetRefs, and the input does not show which proxies enforce it"},
 
@@ -107,8 +107,9 @@ func AllRuleDefinitions() []RuleDefinition {
 		{findingid.ActionAtZtunnel, Error, "only ztunnel enforces the policy, and ztunnel supports only ALLOW and DENY"},
 		{findingid.DryRunAtZtunnel, Warning, "a dry-run policy is not sent to ztunnel, so it logs nothing"},
 		{findingid.DryRunEnforced, Error, "a dry-run policy is actually enforced"},
+		{findingid.DenyL7AtZtunnel, Error, "a DENY rule uses HTTP attributes, which match every connection at ztunnel since Istio 1.31.6 and 1.32.2"},
 		{findingid.L7AtZtunnel, Warning, "a rule uses HTTP attributes, but only ztunnel enforces the policy"},
-		{findingid.TrustDomainsAtZtunnel, Warning, "a rule uses trustDomains, which ztunnel may not enforce before Istio 1.30.10, 1.31.6 and 1.32.2"},
+		{findingid.TrustDomainsAtZtunnel, Warning, "a rule uses trustDomains, which ztunnel enforces only in some forms, and only since Istio 1.30.9, 1.31.5 and 1.32.1"},
 		{findingid.WaypointDenied, Error, "a policy denies the waypoint's own connections to the pods"},
 		{findingid.SeesWaypointIdentity, Warning, "a rule matches on the client's identity, but the pods only see the waypoint's identity"},
 		{findingid.SelectorBehindWaypoint, Warning, "a policy selects pods behind a waypoint, but waypoints ignore policies with a selector"},

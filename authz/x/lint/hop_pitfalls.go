@@ -20,11 +20,10 @@ import (
 // Package istio sees one policy at a time, and does not know the pods' ports. This file
 // completes its pitfalls with what only the hops from the waypoints to the pods show.
 
-// Enforcements returns where each policy of set is enforced by the given release of Istio,
-// with the pitfalls that [Check] reports about waypoints. The result is in the order of
-// set.Policies.
-func Enforcements(set *manifest.Set, version istio.Version) []istio.Enforcement {
-	l := newLinter(set, version, Options{})
+// Enforcements returns where each policy of set is enforced, with the pitfalls that [Check]
+// reports about waypoints. The result is in the order of set.Policies.
+func Enforcements(set *manifest.Set) []istio.Enforcement {
+	l := newLinter(set, Options{})
 	l.checkWaypointHops()
 	var all []istio.Enforcement
 	for _, p := range l.policies {
@@ -38,8 +37,12 @@ func Enforcements(set *manifest.Set, version istio.Version) []istio.Enforcement 
 // enforcementOf returns the enforcement of p, with its lockout as one of the pitfalls.
 func (l *linter) enforcementOf(p *lintedPolicy) istio.Enforcement {
 	e := l.findPolicyEnforcers(&p.Policy.Policy)
+	e.Traps = append(e.Traps, l.closuresOfUnlistedPods(p, &e)...)
 	if p.lockout != nil {
-		e.Traps = slices.Insert(e.Traps, 0, *p.lockout)
+		// To exempt the waypoint from a widened rule would leave its paths open.
+		if !closesPods(e.Traps, p.lockout.Field) {
+			e.Traps = slices.Insert(e.Traps, 0, *p.lockout)
+		}
 	} else if t, ok := l.findOpenService(p, &e); ok {
 		e.Traps = append(e.Traps, t)
 	}

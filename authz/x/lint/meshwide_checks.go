@@ -54,7 +54,7 @@ func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
 	}
 	hint := "remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}"
 	c := l.prover()
-	if allowsAllTCP := c.isImpossible(-c.matchesRule(policyRule{p, rule}, forTCP)); !allowsAllTCP {
+	if allowsAllTCP := c.isImpossible(-c.matchesRule(policyRule{p, rule}, c.overTCP())); !allowsAllTCP {
 		hint = "for a default deny, remove the rules but keep the policy, because removing the policy can allow TCP connections that it denies now"
 	}
 	l.reportFinding(p, findingid.MeshWideAllowAll, fmt.Sprintf("spec.rules[%d]", rule),

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
@@ -144,7 +145,7 @@ func (c *prover) findEvidentContradiction(r *dnf.ExpandedRule) *conflict {
 // r is an alternative of rule. If istiod rejects rule, its error explains more.
 func (c *prover) findOtherContradiction(r *dnf.ExpandedRule, rule policyRule) *conflict {
 	for _, k := range possibleConflicts(r) {
-		if !c.conflictIsReal(k) || c.matchesRule(rule, forHTTP) == unprovable {
+		if !c.conflictIsReal(k) || c.matchesRule(rule, c.overHTTP()) == unprovable {
 			continue
 		}
 		if c.canMatchValues(k.required) && c.canMatchValues(k.other) {
@@ -192,11 +193,16 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, list valueList, field str
 		return
 	}
 	attribute := list.field.Attribute
+	mayLackAliases := canonicalFieldName(list.field) == "principals" &&
+		!allMatch(p.reach.ztunnelReleases, istio.Version.ExpandsAliasesAtZtunnel)
 	covers := func(wide, narrow string) bool {
 		if wide == narrow {
 			return true
 		}
-		if p.reach.ztunnel && differsAtZtunnel(list.field.With([]string{wide}, nil)) {
+		if p.reach.ztunnelReleases != nil && differsAtZtunnel(list.field.With([]string{wide}, nil)) {
+			return false
+		}
+		if mayLackAliases && isInOtherDomain(wide, narrow) {
 			return false
 		}
 		c := l.prover()

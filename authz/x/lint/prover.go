@@ -157,13 +157,19 @@ const (
 	// For TCP, an ALLOW rule is dropped if any of its parts has an HTTP attribute.
 	// Other rules lose only those attributes.
 	forTCP
-	// ztunnel also lacks trust domain aliases and some fields.
+	// ztunnel also lacks some fields, and its rules depend on the patch release.
 	forZtunnel
 )
 
 type enforcedRule struct {
 	policyRule
+	translation
+}
+
+// A translation is an enforcement by one release.
+type translation struct {
 	enforcement
+	release istio.Version
 }
 
 // A reach describes the traffic to which a policy can apply. HTTP requests are
@@ -171,14 +177,19 @@ type enforcedRule struct {
 type reach struct {
 	anyTCPPort bool
 	tcpPorts   []uint16 // unused if anyTCPPort is true
-	ztunnel    bool
+	// ztunnelReleases lists the releases of the ztunnels that may enforce the policy.
+	ztunnelReleases []istio.Version
 }
 
 // reachOf returns the traffic to which p can apply. It includes whatever the input
 // does not rule out.
 func (l *linter) reachOf(p *lintedPolicy) reach {
 	if len(p.targetRefs) == 0 {
-		return reach{anyTCPPort: true, ztunnel: l.mayApplyAtZtunnel(p)}
+		r := reach{anyTCPPort: true}
+		if l.mayApplyAtZtunnel(p) {
+			r.ztunnelReleases = l.manifests.Mesh.Releases()
+		}
+		return r
 	}
 	var r reach
 	for _, target := range p.targetRefs {
@@ -214,7 +225,7 @@ func (l *linter) mayApplyAtZtunnel(p *lintedPolicy) bool {
 // rulesCover reports whether the rules in others together match all traffic within
 // r that own matches. Without others, it reports whether own matches nothing.
 func (c *prover) rulesCover(others []policyRule, own policyRule, r reach) bool {
-	covers := func(e enforcement, within solver.Formula) bool {
+	covers := func(e translation, within solver.Formula) bool {
 		var matches []solver.Formula
 		for _, other := range others {
 			if f := c.matchesRule(other, e); f != unprovable {
@@ -223,14 +234,22 @@ func (c *prover) rulesCover(others []policyRule, own policyRule, r reach) bool {
 		}
 		return c.isImpossible(c.matchesRule(own, e), within, -c.Or(matches...))
 	}
-	if !covers(forHTTP, solver.True) {
+	if !covers(c.overHTTP(), solver.True) {
 		return false
 	}
-	if tcp := c.dialsTCPPort(r); tcp != solver.False && !covers(forTCP, tcp) {
+	if tcp := c.dialsTCPPort(r); tcp != solver.False && !covers(c.overTCP(), tcp) {
 		return false
 	}
-	return !r.ztunnel || covers(forZtunnel, solver.True)
+	return allMatch(r.ztunnelReleases, func(v istio.Version) bool {
+		return covers(translation{forZtunnel, v}, solver.True)
+	})
 }
+
+// overHTTP returns the translation for the HTTP ports of a waypoint or a sidecar.
+func (c *prover) overHTTP() translation { return translation{forHTTP, c.target.Version} }
+
+// overTCP returns the translation for their other ports.
+func (c *prover) overTCP() translation { return translation{forTCP, c.target.Version} }
 
 // dialsTCPPort returns the condition that a client dials a TCP port within r.
 func (c *prover) dialsTCPPort(r reach) solver.Formula {
@@ -245,7 +264,7 @@ func (c *prover) dialsTCPPort(r reach) solver.Formula {
 }
 
 // matchesRule returns the condition that traffic matches r.
-func (c *prover) matchesRule(r policyRule, e enforcement) solver.Formula {
+func (c *prover) matchesRule(r policyRule, e translation) solver.Formula {
 	key := enforcedRule{r, e}
 	f, known := c.rules[key]
 	if !known {
@@ -258,12 +277,12 @@ func (c *prover) matchesRule(r policyRule, e enforcement) solver.Formula {
 
 // compileRule translates the whole rule r, because istiod does not treat its
 // alternatives independently.
-func (c *prover) compileRule(r policyRule, e enforcement) solver.Formula {
+func (c *prover) compileRule(r policyRule, e translation) solver.Formula {
 	for _, alternative := range r.alternatives() {
 		if slices.ContainsFunc(alternative.Constraints, dependsOnIstioVersion) {
 			return unprovable
 		}
-		if e == forZtunnel && slices.ContainsFunc(alternative.Constraints, differsAtZtunnel) {
+		if e.enforcement == forZtunnel && slices.ContainsFunc(alternative.Constraints, differsAtZtunnel) {
 			return unprovable
 		}
 	}
@@ -276,9 +295,10 @@ func (c *prover) compileRule(r policyRule, e enforcement) solver.Formula {
 		spec.Action = securityv1beta1.AuthorizationPolicy_ALLOW
 	}
 	target := c.target
-	target.TCP = e != forHTTP
+	target.Version = e.release
+	target.TCP = e.enforcement != forHTTP
 	target.Workload = &istio.Workload{Namespace: r.policy.Namespace, Mode: istio.HasSidecar}
-	if e == forZtunnel {
+	if e.enforcement == forZtunnel {
 		target.Workload.Mode = istio.Ambient
 	}
 	chain, err := compileChain(istio.Policy{Namespace: r.policy.Namespace, Name: "rule", Spec: spec}, target)

@@ -131,7 +131,7 @@ func TestAbandonedProofIsNoProof(t *testing.T) {
 	set, err := manifest.Read([]manifest.SourceFile{file}, manifest.Options{})
 	testutil.NoError(t, err)
 	for earlier, want := range map[int]string{18: "perhaps-shadowed", 19: "overlap-limit"} {
-		l := newLinter(set, set.Mesh.Version, Options{})
+		l := newLinter(set, Options{})
 		l.abandonedProofs = earlier
 		l.currentProver = c
 		l.reportLessEvidentRedundancy([]policyRule{{l.policies[0], 1}}, map[policyRule]bool{})

@@ -2,168 +2,275 @@ package manifest
 
 import (
 	"cmp"
-	"path"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
 	"slices"
-	"strings"
+	"sync"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/waypointpod"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 )
 
 // This file finds out whether a waypoint runs Envoy or gowaypoint, and with which settings.
+// Package waypointpod has the rules. The code here gives it the objects of the input.
 
-const (
-	annotationProxyImage  = "sidecar.istio.io/proxyImage"
-	annotationProxyConfig = "proxy.istio.io/config"
-	labelDefaultsForClass = "gateway.istio.io/defaults-for-class"
-	envTrustedGateways    = "GOWAYPOINT_TRUSTED_GATEWAYS"
-)
-
-// proxySettings holds what one object sets for a waypoint's container. A field is empty if
-// the object leaves it alone.
-type proxySettings struct {
-	image           string
-	trustedGateways string
-}
+// decisionSettings lists the settings that affect decisions.
+var decisionSettings = []string{proxysetting.TrustedGateways, proxysetting.KeepEscapedSlashes}
 
 // waypointSources holds the objects that configure the containers of waypoints. Its keys
 // have only a namespace and a name.
 type waypointSources struct {
-	gateways      map[istio.Object]gatewaySettings
-	pods          map[istio.Object][]podSettings // by Gateway
-	patches       map[istio.Object]proxySettings // by ConfigMap
-	classDefaults proxySettings
+	gateways     map[istio.Object]*waypointpod.Gateway
+	pods         map[istio.Object][]waypointpod.Pod // by Gateway
+	configMaps   map[istio.Object]*waypointpod.ConfigMap
+	proxyConfigs map[istio.Object]*waypointpod.ProxyConfig
+	// classDefaults lists the keys of the ConfigMaps for a GatewayClass. The value is false
+	// if the namespace is only a default.
+	classDefaults map[istio.Object]bool
+	// istiodNamespace is the namespace of istiod's ConfigMap, or "" if it is not known.
+	istiodNamespace string
+	meshVariables   map[string]string
+
+	// live holds the objects of a cluster before any file is applied. It is nil without one.
+	live     *waypointSources
+	runtimes sync.Map // the results of [Set.WaypointRuntime]
 }
 
-type gatewaySettings struct {
-	proxySettings
-	parameters string // the name of the ConfigMap in parametersRef
-}
-
-type podSettings struct {
-	proxySettings
-	annotatedImage string // istiod copies it from the Gateway
-}
-
-func newWaypointSources() waypointSources {
-	return waypointSources{
-		gateways: map[istio.Object]gatewaySettings{},
-		pods:     map[istio.Object][]podSettings{},
-		patches:  map[istio.Object]proxySettings{},
+func newWaypointSources() *waypointSources {
+	return &waypointSources{
+		gateways:      map[istio.Object]*waypointpod.Gateway{},
+		pods:          map[istio.Object][]waypointpod.Pod{},
+		configMaps:    map[istio.Object]*waypointpod.ConfigMap{},
+		proxyConfigs:  map[istio.Object]*waypointpod.ProxyConfig{},
+		classDefaults: map[istio.Object]bool{},
 	}
 }
 
-// recordWaypointSource records the object n, if it configures a waypoint's container.
-func (r *manifestReader) recordWaypointSource(n *documentNode, kind string) {
-	sources := &r.set.resources.waypointSources
+// decodeLeniently returns the fields of n that T has. The strict readers report mistakes.
+func decodeLeniently[T any](n *documentNode) *T {
+	v := new(T)
+	_ = json.Unmarshal(n.toJSON(), v)
+	return v
+}
+
+// recordWaypointSource adds the object n to sources, if it configures a waypoint's container.
+func (r *manifestReader) recordWaypointSource(sources *waypointSources, n *documentNode, kind string) {
 	metadata := n.memberValue("metadata")
 	key := istio.Object{Namespace: r.namespaceOf(n), Name: metadata.stringField("name")}
+	isFromIstioAPI := groupOf(n.stringField("apiVersion")) == classicGatewayGroup
 	switch {
-	case kind == "Gateway" && groupOf(n.stringField("apiVersion")) != classicGatewayGroup:
-		infrastructure := n.memberValue("spec").memberValue("infrastructure")
-		g := gatewaySettings{parameters: infrastructure.memberValue("parametersRef").stringField("name")}
-		g.image = metadata.memberValue("annotations").stringField(annotationProxyImage)
-		g.trustedGateways = cmp.Or(annotatedGateways(infrastructure), annotatedGateways(metadata))
+	case kind == "Gateway" && !isFromIstioAPI:
+		g := decodeLeniently[waypointpod.Gateway](pickMembers(n, "metadata", "spec"))
+		g.Metadata.Namespace = key.Namespace
 		sources.gateways[key] = g
-	case kind == "ConfigMap" && n.memberValue("data").memberValue("deployment") != nil:
-		patch := parseEmbedded(n.memberValue("data").memberValue("deployment"))
-		sources.patches[key] = settingsOfPod(patch.memberValue("spec").memberValue("template"))
-		if metadata.memberValue("labels").stringField(labelDefaultsForClass) == istio.WaypointClass {
-			sources.classDefaults = sources.patches[key]
-		}
+	case kind == "ProxyConfig" && isFromIstioAPI:
+		c := decodeLeniently[waypointpod.ProxyConfig](n)
+		c.Metadata.Namespace = key.Namespace
+		sources.proxyConfigs[key] = c
+	case kind == "ConfigMap":
+		r.recordWaypointConfigMap(sources, n, key)
 	case kind == "Pod" || isController(kind):
-		pod := cmp.Or(n.memberValue("spec").memberValue("template"), n)
-		podMetadata := pod.memberValue("metadata")
-		key.Name = podMetadata.memberValue("labels").stringField(GatewayNameLabel)
+		template := cmp.Or(n.memberValue("spec").memberValue("template"), n)
+		key.Name = template.memberValue("metadata").memberValue("labels").stringField(GatewayNameLabel)
 		if key.Name == "" {
 			return
 		}
-		p := podSettings{settingsOfPod(pod), podMetadata.memberValue("annotations").stringField(annotationProxyImage)}
+		pod := decodeLeniently[waypointpod.Template](pickMembers(template, "metadata", "spec")).Pod()
 		// The injector replaces the image "auto".
-		if p.image != "" && p.image != "auto" && !slices.Contains(sources.pods[key], p) {
-			sources.pods[key] = append(sources.pods[key], p)
+		if pod.Image != "" && pod.Image != "auto" {
+			sources.pods[key] = append(sources.pods[key], pod)
 		}
 	}
 }
 
-// settingsOfPod returns the settings in a Pod or in a pod template.
-func settingsOfPod(pod *documentNode) (s proxySettings) {
-	s.trustedGateways = annotatedGateways(pod.memberValue("metadata"))
-	for _, c := range pod.memberValue("spec").memberValue("containers").elements() {
-		if c.stringField("name") != "istio-proxy" {
-			continue
-		}
-		s.image = c.stringField("image")
-		env := map[string]*documentNode{}
-		for _, variable := range c.memberValue("env").elements() {
-			env[variable.stringField("name")] = variable
-		}
-		inProxyConfig := gatewaysInProxyConfig(env["PROXY_CONFIG"].memberValue("value"))
-		s.trustedGateways = cmp.Or(env[envTrustedGateways].stringField("value"), s.trustedGateways, inProxyConfig)
+func (r *manifestReader) recordWaypointConfigMap(sources *waypointSources, n *documentNode, key istio.Object) {
+	metadata, data := n.memberValue("metadata"), n.memberValue("data")
+	c := &waypointpod.ConfigMap{Metadata: waypointpod.Metadata{
+		Name:              key.Name,
+		Namespace:         key.Namespace,
+		CreationTimestamp: metadata.stringField("creationTimestamp"),
+	}}
+	c.Data.Deployment = data.stringField("deployment")
+	sources.configMaps[key] = c
+
+	hasNamespace := metadata.stringField("namespace") != "" || r.options.Namespace != defaultNamespace
+	if class := metadata.memberValue("labels").stringField(waypointpod.ClassLabel); class != "" {
+		c.Metadata.Labels = map[string]string{waypointpod.ClassLabel: class}
+		sources.classDefaults[key] = hasNamespace
 	}
-	return s
-}
-
-// annotatedGateways returns the trusted gateways in the annotations of metadata.
-func annotatedGateways(metadata *documentNode) string {
-	return gatewaysInProxyConfig(metadata.memberValue("annotations").memberValue(annotationProxyConfig))
-}
-
-func gatewaysInProxyConfig(text *documentNode) string {
-	return parseEmbedded(text).memberValue("proxyMetadata").stringField(envTrustedGateways)
-}
-
-// WaypointRuntime returns what the input shows about the proxy of a waypoint. Its pods know
-// best, unless its Gateway has been given another image since they were created.
-func (s *Set) WaypointRuntime(waypoint istio.Object) query.Waypoint {
-	sources := &s.resources.waypointSources
-	key := istio.Object{Namespace: waypoint.Namespace, Name: waypoint.Name}
-	g, hasGateway := sources.gateways[key]
-	patch, hasPatch := sources.patches[istio.Object{Namespace: key.Namespace, Name: g.parameters}]
-	annotated := g.image
-	if !strings.Contains(annotated, "/") {
-		annotated = "" // istiod ignores it
+	if hasNamespace && holdsMeshConfig(n) {
+		sources.istiodNamespace = key.Namespace
 	}
-	image := cmp.Or(patch.image, sources.classDefaults.image, annotated)
-	trusted := cmp.Or(patch.trustedGateways, sources.classDefaults.trustedGateways, g.trustedGateways)
+}
 
-	var w query.Waypoint
-	pods := slices.DeleteFunc(slices.Clone(sources.pods[key]), func(p podSettings) bool {
-		return hasGateway && p.annotatedImage != g.image
-	})
-	isFromIstio := hasGateway && !slices.ContainsFunc(s.Gateways(key.Namespace), func(other *istio.Gateway) bool {
+// recordLiveWaypointSource records the object n as the cluster has it, before any file applies.
+func (r *manifestReader) recordLiveWaypointSource(n *documentNode) {
+	live := r.set.resources.waypointSources.live
+	if kind := n.stringField("kind"); kind != "Pod" && !isController(kind) {
+		r.recordWaypointSource(live, n, kind)
+	}
+	if holdsMeshConfig(n) {
+		mesh := parseEmbedded(n.valueAtPath("data.mesh"))
+		live.meshVariables = stringMap(mesh.valueAtPath("defaultConfig.proxyMetadata"))
+	}
+}
+
+// render returns the pod that istiod deploys for g.
+func (w *waypointSources) render(g *waypointpod.Gateway, rootNamespace string) (waypointpod.Pod, error) {
+	parameters := istio.Object{Namespace: g.Metadata.Namespace, Name: g.Spec.Infrastructure.ParametersRef.Name}
+	sources := waypointpod.Sources{
+		MeshVariables: w.meshVariables,
+		RootNamespace: rootNamespace,
+		Parameters:    w.configMaps[parameters],
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(w.proxyConfigs), compareNames) {
+		sources.ProxyConfigs = append(sources.ProxyConfigs, w.proxyConfigs[key])
+	}
+
+	// Istio's charts use istiod's namespace as the root namespace.
+	istiodNamespaces := []string{rootNamespace, "istio-system"}
+	if w.istiodNamespace != "" {
+		istiodNamespaces = []string{w.istiodNamespace}
+	}
+	for _, key := range slices.SortedFunc(maps.Keys(w.classDefaults), compareNames) {
+		if hasNamespace := w.classDefaults[key]; !hasNamespace || slices.Contains(istiodNamespaces, key.Namespace) {
+			sources.ClassDefaults = append(sources.ClassDefaults, w.configMaps[key])
+		}
+	}
+	return sources.Render(g)
+}
+
+func compareNames(a, b istio.Object) int {
+	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+}
+
+// waypointPods returns the kinds of pods that a waypoint may have, or nil if the input shows
+// nothing about them. Its own pods know best, except about what the files will change.
+func (s *Set) waypointPods(key istio.Object) ([]waypointpod.Pod, error) {
+	sources := s.resources.waypointSources
+	g, running := sources.gateways[key], sources.pods[key]
+	isFromIstio := g != nil && g.IsManaged() && !slices.ContainsFunc(s.Gateways(key.Namespace), func(other *istio.Gateway) bool {
 		return other.Name == key.Name && !other.IsWaypoint()
 	})
-	switch {
-	case len(pods) > 0:
-		w.Implementation = implementationOf(pods[0].image)
-		runsOther := func(p podSettings) bool { return implementationOf(p.image) != w.Implementation }
-		if slices.ContainsFunc(pods, runsOther) {
-			w.Implementation = ""
-		}
-		trusted = cmp.Or(trusted, pods[0].trustedGateways)
-	case image != "":
-		w.Implementation = implementationOf(image)
-	case isFromIstio && (g.parameters == "" || hasPatch):
-		w.Implementation = query.Envoy
+	if !isFromIstio {
+		return running, nil
 	}
-	trusted = cmp.Or(trusted, s.MeshConfig.GetDefaultConfig().GetProxyMetadata()[envTrustedGateways])
-	if trusted != "" { // The value none matches no identity.
-		for pattern := range strings.SplitSeq(trusted, ",") {
-			w.TrustedGateways = append(w.TrustedGateways, strings.TrimSpace(pattern))
-		}
+
+	rendered, err := sources.render(g, s.RootNamespace())
+	if err != nil {
+		return nil, err
 	}
+	if len(running) == 0 {
+		parameters := istio.Object{Namespace: key.Namespace, Name: g.Spec.Infrastructure.ParametersRef.Name}
+		if rendered.Image == "" && parameters.Name != "" && sources.configMaps[parameters] == nil {
+			return nil, fmt.Errorf("add ConfigMap %s/%s, which the waypoint's parametersRef names", key.Namespace, parameters.Name)
+		}
+		return []waypointpod.Pod{rendered}, nil
+	}
+
+	var before *waypointpod.Pod
+	if live := sources.live; live != nil && live.gateways[key] != nil {
+		pod, _ := live.render(live.gateways[key], s.RootNamespace()) // Live objects have an age.
+		before = &pod
+	}
+	var pods []waypointpod.Pod
+	for _, pod := range running {
+		pod = pod.Reannotated(rendered)
+		if before != nil {
+			pod = pod.Updated(*before, rendered)
+		}
+		pods = append(pods, pod)
+	}
+	return pods, nil
+}
+
+// WaypointRuntime returns what the input shows about the proxy of a waypoint. The caller must
+// not modify the slices of the result.
+func (s *Set) WaypointRuntime(waypoint istio.Object) query.Waypoint {
+	if s.resources.waypointSources == nil { // s was not read from files
+		return query.Waypoint{}
+	}
+	runtimes := &s.resources.waypointSources.runtimes
+	key := istio.Object{Namespace: waypoint.Namespace, Name: waypoint.Name}
+	if known, ok := runtimes.Load(key); ok {
+		return known.(query.Waypoint)
+	}
+
+	implementation, settings, err := s.readWaypointPods(key)
+	w := query.Waypoint{Implementation: implementation}
+	w.TrustedGateways, _ = proxysetting.ParseGateways(settings[proxysetting.TrustedGateways])
+	if err != nil {
+		w.StepToShow = err.Error()
+	}
+	runtimes.Store(key, w)
 	return w
 }
 
-// implementationOf returns the proxy that the name of image reveals, if any.
-func implementationOf(image string) query.Implementation {
-	name := path.Base(image)
-	switch {
-	case strings.HasPrefix(name, "proxyv2"), strings.HasPrefix(name, "envoy"):
-		return query.Envoy
-	case strings.Contains(image, "gowaypoint"):
-		return query.Gowaypoint
+// readWaypointPods returns the proxy of a waypoint, and its [decisionSettings].
+//
+// If a setting is not known, it reports the proxy as unknown, with the strictest value. Any
+// other value lies between that and Envoy, so no decision that depends on it seems definite.
+func (s *Set) readWaypointPods(key istio.Object) (query.Implementation, map[string]string, error) {
+	strictest := map[string]string{proxysetting.TrustedGateways: proxysetting.NoGateway}
+	pods, err := s.waypointPods(key)
+	if err != nil {
+		return "", strictest, err
 	}
-	return ""
+	if len(pods) == 0 {
+		// Only the settings of the mesh and the namespace are known.
+		g := &waypointpod.Gateway{Metadata: waypointpod.Metadata{Namespace: key.Namespace, Name: key.Name}}
+		pod, err := s.resources.waypointSources.render(g, s.RootNamespace())
+		if err != nil {
+			return "", strictest, err
+		}
+		return "", pod.Settings(), nil
+	}
+
+	implementation, imageErr := implementationOf(pods)
+	settings, err := commonSettings(pods)
+	if err != nil && implementation != query.Envoy {
+		return "", strictest, cmp.Or(imageErr, err)
+	}
+	return implementation, settings, imageErr
+}
+
+// implementationOf returns the proxy that all pods run.
+func implementationOf(pods []waypointpod.Pod) (query.Implementation, error) {
+	var all []query.Implementation
+	for _, pod := range pods {
+		switch {
+		case waypointpod.RunsEnvoy(pod.Image):
+			all = append(all, query.Envoy)
+		case waypointpod.RunsGowaypoint(pod.Image):
+			all = append(all, query.Gowaypoint)
+		default:
+			return "", fmt.Errorf("rename the waypoint's image %q: its name must contain gowaypoint if it is gowaypoint, or proxyv2 if it is Envoy", pod.Image)
+		}
+	}
+	if len(slices.Compact(all)) > 1 {
+		return "", errors.New("wait until the waypoint's pods all run the same proxy")
+	}
+	return all[0], nil
+}
+
+// commonSettings returns the [decisionSettings] that all pods have.
+func commonSettings(pods []waypointpod.Pod) (map[string]string, error) {
+	settings := map[string]string{}
+	for _, name := range decisionSettings {
+		for i, pod := range pods {
+			value, err := pod.Setting(name)
+			if err != nil {
+				return nil, err
+			}
+			if i > 0 && value != settings[name] {
+				return nil, fmt.Errorf("wait until the waypoint's pods all have the same %s", name)
+			}
+			settings[name] = value
+		}
+	}
+	return settings, nil
 }

@@ -47,6 +47,41 @@ func (p *migrationPlanner) checkSidecars() {
 	}
 }
 
+// checkZtunnelPolicies lists the policies that ztunnel will enforce for the namespace, and
+// whose effect depends on the patch release of Istio. The comparison shows only one.
+func (p *migrationPlanner) checkZtunnelPolicies() error {
+	set, err := p.meshAfter(len(p.Steps))
+	if err != nil {
+		return err
+	}
+	isPatchKnown := len(set.Mesh.Releases()) == 1
+	if isPatchKnown {
+		return nil
+	}
+	for i := range set.Policies {
+		policy := &set.Policies[i].Policy
+		changes := set.Mesh.Version.ChangesAtZtunnel(policy, set.TrustDomains())
+		if len(changes) == 0 || !p.mayApplyAtZtunnel(set, policy) {
+			continue
+		}
+		p.addLimitation("Istio %v changed how ztunnel enforces %s of AuthorizationPolicy %s/%s, and the comparison assumes %v; "+
+			"check the result with \"waypoint authz lint\" before you restart the pods",
+			changes[0].Since, changes[0].Subject, policy.Namespace, policy.Name, set.Mesh.Version)
+	}
+	return nil
+}
+
+// mayApplyAtZtunnel reports whether policy may select an ambient pod of the namespace in set.
+func (p *migrationPlanner) mayApplyAtZtunnel(set *manifest.Set, policy *istio.Policy) bool {
+	if policy.Namespace != p.Namespace && policy.Namespace != set.RootNamespace() {
+		return false
+	}
+	selector := policy.Spec.GetSelector()
+	isSelectedPod := func(w *istio.Workload) bool { return w.Mode == istio.Ambient && w.IsSelectedBy(selector) }
+	hasSelectedPods := func(s *backedService) bool { return s.selectorCoverage(selector) != selectsNoPods }
+	return slices.ContainsFunc(set.Workloads(p.Namespace), isSelectedPod) || slices.ContainsFunc(p.services, hasSelectedPods)
+}
+
 func (p *migrationPlanner) checkNetworkPolicies(w *istio.Workload) {
 	behindWaypoint := slices.ContainsFunc(p.services, func(s *backedService) bool {
 		return s.usesWaypoint && slices.Contains(s.workloads, w)

@@ -7,44 +7,70 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// laterPatchRelease returns the patch release of v's minor version from which ztunnel
-// would enforce a policy of sets differently. It returns zero if there is none.
-func laterPatchRelease(v istio.Version, sets ...*manifest.Set) istio.Version {
+// otherPatchReleases returns the patch releases of v's minor version in which ztunnel
+// would enforce a policy of sets differently than in v. It has one for each such change.
+func otherPatchReleases(v istio.Version, sets ...*manifest.Set) (others []istio.Version) {
 	for _, set := range sets {
+		domains := set.TrustDomains()
 		for i := range set.Policies {
-			if later, ok := v.ChangesAtZtunnel(&set.Policies[i].Policy); ok {
-				return later
+			for _, change := range v.ChangesAtZtunnel(&set.Policies[i].Policy, domains) {
+				if !slices.Contains(others, change.Other) {
+					others = append(others, change.Other)
+				}
 			}
 		}
 	}
-	return 0
+	return others
+}
+
+// A releaseDependency is a policy that can give [Compare] another result in another release.
+type releaseDependency struct {
+	policy policyName
+	istio.PatchChange
 }
 
 // dependsOnRelease returns the policies that can give [Compare] another result with the
-// release later than with that in the options of before and after.
-func dependsOnRelease(before, after PolicyRevision, o Options, later istio.Version) ([]policyName, error) {
+// release other than with that in the options of before and after.
+func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Version) ([]releaseDependency, error) {
 	patched := Pair[PolicyRevision]{before, after}
-	patched.Before.Options.Version = later
-	patched.After.Options.Version = later
+	patched.Before.Options.Version = other
+	patched.After.Options.Version = other
+
+	// The later release applies every policy that the earlier one does.
+	emulated := before.Options.Version
+	later := patched
+	if emulated == istio.Newest || emulated > other {
+		later = Pair[PolicyRevision]{before, after}
+	}
+	changes := map[policyName]istio.PatchChange{}
 	var atZtunnel Pair[[]istio.Policy]
-	for side, revision := range patched.all() {
+	for side, revision := range later.all() {
 		ev, err := newRevisionEvaluator(revision, &o)
 		if err != nil {
 			return nil, err
 		}
-		atZtunnel.set(side, slices.DeleteFunc(ev.enforcedPolicies, func(p istio.Policy) bool {
-			_, changes := before.Options.Version.ChangesAtZtunnel(&p)
-			return !changes || !ev.isEnforcedByZtunnel(&p)
-		}))
+		domains := revision.Manifests.NewTarget(revision.Options.TargetOptions).TrustDomains
+		var affected []istio.Policy
+		for _, p := range ev.enforcedPolicies {
+			all := emulated.ChangesAtZtunnel(&p, domains)
+			i := slices.IndexFunc(all, func(c istio.PatchChange) bool { return c.Other == other })
+			if i >= 0 && ev.isEnforcedByZtunnel(&p) {
+				changes[nameOf(&p)] = all[i]
+				affected = append(affected, p)
+			}
+		}
+		atZtunnel.set(side, affected)
 	}
+
 	edits, policies := diffPolicies(atZtunnel.Before, atZtunnel.After)
-	var names []policyName
+	var dependencies []releaseDependency
 	for _, e := range edits {
-		names = append(names, e.policy())
+		dependencies = append(dependencies, releaseDependency{e.policy(), changes[e.policy()]})
 	}
-	if len(policies) == 0 || names != nil {
-		return names, nil
+	if len(policies) == 0 || dependencies != nil {
+		return dependencies, nil
 	}
+
 	// An unchanged policy can hide the effect of another edit in only one release.
 	current, err := Compare(before, after, o)
 	if err != nil {
@@ -59,9 +85,9 @@ func dependsOnRelease(before, after PolicyRevision, o Options, later istio.Versi
 		return nil, nil
 	}
 	for _, p := range policies {
-		names = append(names, nameOf(&p))
+		dependencies = append(dependencies, releaseDependency{nameOf(&p), changes[nameOf(&p)]})
 	}
-	return names, nil
+	return dependencies, nil
 }
 
 func (ev *evaluator) isEnforcedByZtunnel(policy *istio.Policy) bool {

@@ -20,9 +20,9 @@ type task struct {
 	before, after PolicyRevision
 	// unchanged is true if the same proxies enforce the same policies on both sides.
 	unchanged        bool
-	droppedHosts     []string     // see [DroppedHosts]
-	dependsOnRelease []policyName // see [dependsOnRelease]
-	err              error        // why the destination cannot be compared
+	droppedHosts     []string            // see [DroppedHosts]
+	dependsOnRelease []releaseDependency // see [dependsOnRelease]
+	err              error               // why the destination cannot be compared
 }
 
 // A taskKey is equal for tasks that have the same result.
@@ -112,8 +112,10 @@ func (b *taskBuilder) findProxies(t *task, old istio.Object) (err error) {
 	if err == nil && old.Kind == "ServiceEntry" {
 		t.droppedHosts, err = DroppedHosts(t.before, t.after, o)
 	}
-	if err == nil && b.laterPatch != 0 {
-		t.dependsOnRelease, err = dependsOnRelease(t.before, t.after, o, b.laterPatch)
+	for _, other := range b.otherPatches {
+		if err == nil && t.dependsOnRelease == nil {
+			t.dependsOnRelease, err = dependsOnRelease(t.before, t.after, o, other)
+		}
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package policytest
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 
@@ -27,7 +28,7 @@ func ExplainDoubt(d *proxypath.Doubt) error {
 		parts = append(parts, d.Guess.NextStep())
 	}
 	for _, fact := range d.Facts {
-		parts = append(parts, factSteps[fact])
+		parts = append(parts, cmp.Or(d.Steps[fact], factSteps[fact]))
 	}
 	return errors.New(strings.Join(parts, "; "))
 }

@@ -55,17 +55,17 @@ func (facts *MissingFacts) addGowaypointFacts(
 	if !mayRunGowaypoint(w, q.Prediction) {
 		return
 	}
-	choose := func(f Fact, values ...string) {
+	choose := func(f Fact, step string, values ...string) {
 		if !slices.ContainsFunc(*facts, func(other MissingFact) bool { return other.Fact == f }) {
-			*facts = append(*facts, MissingFact{Fact: f, Values: values, isChoice: true})
+			*facts = append(*facts, MissingFact{Fact: f, Values: values, isChoice: true, step: step})
 		}
 	}
 	if !w.RunsGowaypoint(q.Prediction) {
-		choose(WaypointProxy, string(query.Envoy), string(query.Gowaypoint))
+		choose(WaypointProxy, w.StepToShow, string(query.Envoy), string(query.Gowaypoint))
 	}
 	isRemoteIP := func(c dnf.Constraint) bool { return c.Attribute.Kind == dnf.RemoteIP }
 	if !knowsRole && slices.ContainsFunc(tested, isRemoteIP) && w.TrustedGateways == nil {
-		choose(ClientRole, gatewayRole, applicationRole)
+		choose(ClientRole, "", gatewayRole, applicationRole)
 	}
 }
 

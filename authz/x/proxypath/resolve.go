@@ -32,6 +32,9 @@ type Resolution struct {
 type Doubt struct {
 	// Facts lists the facts that decide. It is nil if Guess is set.
 	Facts []Fact
+	// Steps says how the user can supply those of the facts for which a command's usual
+	// advice does not apply to this input.
+	Steps map[Fact]string
 	// Guess is the waypoint without whose policies the request would be denied.
 	Guess *WaypointGuess
 	// Possibilities has an example of each outcome. For a guess, the first confirms it.
@@ -203,9 +206,12 @@ func (f MissingFact) belongsInReport() bool { return f.areReal || f.Fact == PodA
 
 // doubt describes the results of [MissingFacts.Try] for q.
 func (facts MissingFacts) doubt(q query.Query, deciding []int, examples [][]int) *Doubt {
-	d := &Doubt{}
+	d := &Doubt{Steps: map[Fact]string{}}
 	for _, i := range deciding {
 		d.Facts = append(d.Facts, facts[i].Fact)
+		if facts[i].step != "" {
+			d.Steps[facts[i].Fact] = facts[i].step
+		}
 	}
 	for _, example := range examples {
 		var conditions []string

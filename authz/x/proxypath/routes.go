@@ -276,7 +276,7 @@ const mergesRoutesSince istio.Version = 30 << 8 // 1.30.0
 func (f *pathFinder) mergeAtWaypoint(
 	groups [][]*mesh.Route, namespace string,
 ) (rest [][]*mesh.Route, after []*mesh.Route) {
-	if f.Version != istio.Newest && f.Version < mergesRoutesSince {
+	if v := cmp.Or(f.Version, f.manifests.Mesh.Version); v != istio.Newest && v < mergesRoutesSince {
 		return groups, nil
 	}
 	for i, group := range groups {

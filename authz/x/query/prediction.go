@@ -31,6 +31,9 @@ const (
 // A Waypoint holds what decides a request at a waypoint, besides its policies.
 type Waypoint struct {
 	Implementation Implementation
+	// StepToShow says how the user can make Implementation known, if the input has the
+	// waypoint but leaves its proxy or a setting open.
+	StepToShow string
 	// TrustedGateways holds the patterns in GOWAYPOINT_TRUSTED_GATEWAYS, or nil if it is not set.
 	TrustedGateways []string
 	// Rewrite, if not nil, returns the change that the request's route makes to path.

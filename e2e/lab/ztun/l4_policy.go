@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
 	"istio.io/istio/pkg/workloadapi/security"
 )
 
@@ -97,11 +98,19 @@ func (cs *MeshConfigStore) authorize(c ConnInfoForAuthz) error {
 // MatchesPolicy reports whether the connection c matches the ztunnel
 // authorization policy p. The policy has three levels. At least one of its
 // Groups must match. A group matches if all of its Rules do. A rule matches if
-// it has no Matches or if c satisfies one of them.
+// it has no Matches or if c satisfies one of them. As in the src/rbac.rs of
+// ztunnel 1.32.2, an empty Match, which istiod leaves in place of HTTP
+// attributes, matches in a DENY policy only.
 func (c ConnInfoForAuthz) MatchesPolicy(p *security.Authorization) bool {
+	matches := func(m *security.Match) bool {
+		if proto.Size(m) == 0 {
+			return p.Action == security.Action_DENY
+		}
+		return c.matchesAllConditions(m)
+	}
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
-			return len(clause.Matches) > 0 && !slices.ContainsFunc(clause.Matches, c.matchesAllConditions)
+			return len(clause.Matches) > 0 && !slices.ContainsFunc(clause.Matches, matches)
 		})
 	})
 }

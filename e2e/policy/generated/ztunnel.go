@@ -8,6 +8,8 @@ import (
 	"istio.io/istio/pkg/util/sets"
 	"istio.io/istio/pkg/workloadapi"
 	"istio.io/istio/pkg/workloadapi/security"
+
+	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
 // This file follows ztunnel's src/proxy/outbound.rs and src/rbac.rs.
@@ -97,6 +99,7 @@ func (c *Cluster) sendFromZtunnel(client *pod, f flow) []Outcome {
 }
 
 // ztunnelAllows reports whether the ztunnel of p accepts the connection of f.
+// The generator writes no conditions on the client's address.
 func (c *Cluster) ztunnelAllows(p *pod, f *flow) bool {
 	_, w := c.lookup(p.ip)
 	hasAllow, allowed := false, false
@@ -108,14 +111,7 @@ func (c *Cluster) ztunnelAllows(p *pod, f *flow) bool {
 		if a == nil || !applies || a.GetDryRun() {
 			continue
 		}
-		matches := slices.ContainsFunc(a.GetGroups(), func(g *security.Group) bool {
-			return !slices.ContainsFunc(g.GetRules(), func(r *security.Rules) bool {
-				return len(r.GetMatches()) > 0 &&
-					!slices.ContainsFunc(r.GetMatches(), func(m *security.Match) bool {
-						return matchesConnection(m, f)
-					})
-			})
-		})
+		matches := ztun.ConnInfoForAuthz{Principal: f.identity, Destination: f.to}.MatchesPolicy(a)
 		if a.GetAction() == security.Action_DENY && matches {
 			return false
 		}
@@ -125,42 +121,4 @@ func (c *Cluster) ztunnelAllows(p *pod, f *flow) bool {
 		}
 	}
 	return allowed || !hasAllow
-}
-
-// matchesConnection evaluates m. The generator writes no conditions on addresses.
-func matchesConnection(m *security.Match, f *flow) bool {
-	var namespace, account string
-	if parts := strings.Split(f.identity, "/"); len(parts) == 5 {
-		namespace = parts[2]
-		account = parts[4]
-	}
-	is := func(value string) func(*security.StringMatch) bool {
-		return func(s *security.StringMatch) bool {
-			switch s := s.GetMatchType().(type) {
-			case *security.StringMatch_Exact:
-				return value == s.Exact
-			case *security.StringMatch_Prefix:
-				return strings.HasPrefix(value, s.Prefix)
-			case *security.StringMatch_Suffix:
-				return strings.HasSuffix(value, s.Suffix)
-			}
-			return value != ""
-		}
-	}
-	conditions := 0
-	ok := fits(&conditions, m.GetPrincipals(), m.GetNotPrincipals(), is(f.identity)) &&
-		fits(&conditions, m.GetNamespaces(), m.GetNotNamespaces(), is(namespace)) &&
-		fits(&conditions, m.GetServiceAccounts(), m.GetNotServiceAccounts(),
-			func(s *security.ServiceAccountMatch) bool {
-				return s.GetNamespace() == namespace && s.GetServiceAccount() == account
-			}) &&
-		fits(&conditions, m.GetDestinationPorts(), m.GetNotDestinationPorts(), func(port uint32) bool {
-			return port == uint32(f.to.Port())
-		})
-	return ok && conditions > 0
-}
-
-func fits[T any](conditions *int, values, notValues []T, matches func(T) bool) bool {
-	*conditions += len(values) + len(notValues)
-	return (len(values) == 0 || slices.ContainsFunc(values, matches)) && !slices.ContainsFunc(notValues, matches)
 }

@@ -26,8 +26,7 @@ type Release struct {
 
 // Releases lists the Istio releases that are compared.
 var Releases = []Release{
-	// As of November 2026, the main branch reports version 1.32.
-	{Name: "master", Version: istio.V132},
+	{Name: "master", Version: istio.Newest}, // the release in go.mod
 	{Name: "1.27", Version: istio.V127, modfile: "istio-1.27.mod"},
 	{Name: "1.24", Version: istio.V124, modfile: "istio-1.24.mod"},
 }

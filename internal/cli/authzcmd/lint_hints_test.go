@@ -51,7 +51,12 @@ func hintPolicy(name, spec string) string {
 // contains every one of the phrases.
 func requireHint(t *testing.T, file, rule string, phrases ...string) {
 	t.Helper()
-	out, _ := runForStdout(t, "lint", file, "-o", "json")
+	requireHintInRelease(t, "", file, rule, phrases...)
+}
+
+func requireHintInRelease(t *testing.T, release, file, rule string, phrases ...string) {
+	t.Helper()
+	out, _ := runForStdout(t, "lint", file, "-o", "json", "--istio="+release)
 	var findings []lint.Finding
 	testutil.NoError(t, json.Unmarshal([]byte(out), &findings))
 	for _, phrase := range phrases {
@@ -65,8 +70,8 @@ func requireHint(t *testing.T, file, rule string, phrases ...string) {
 // TestHintsDoNotWidenAccess follows each hint that suggests a policy or a rule in
 // order to restrict access. A case has the words of the hint that it follows, so a
 // new hint needs a new edit. The hints of waypoint-denied, gateways-too,
-// deny-covers-allow and l7-on-tcp-port, and those of l7-at-ztunnel for a rule that
-// denies too much, report needless denials, and are meant to allow requests.
+// deny-covers-allow and l7-on-tcp-port, and those of deny-l7-at-ztunnel and l7-at-ztunnel
+// for a rule that denies too much, report needless denials, and are meant to allow requests.
 // No edit may deny the requests that the policies are meant for.
 func TestHintsDoNotWidenAccess(t *testing.T) {
 	t.Parallel()
@@ -85,6 +90,7 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 
 	for _, c := range []struct {
 		rule, hint string
+		release    string // for --istio
 		kept       string // objects that the edit leaves alone
 		removed    string
 		added      string
@@ -180,12 +186,14 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 		},
 		{
 			rule:    "l7-at-ztunnel",
+			release: "1.31.4",
 			hint:    "Copy the rule to a DENY policy with targetRefs to the Service",
 			removed: policy("p", pods+"action: DENY, rules: [{to: [{operation: {methods: [POST]}}]}, {from: [{source: {namespaces: [dev]}}]}]"),
 			added:   policy("p", pods+"action: DENY, "+fromDev) + addedDeny(`{to: [{operation: {methods: [POST]}}]}`),
 		},
 		{
 			rule:    "l7-at-ztunnel",
+			release: "1.31.4",
 			hint:    "Keep the conditions that name a waypoint in a policy for the pods, and leave them out of the one with targetRefs",
 			removed: policy("p", pods+"action: DENY, rules: [{from: [{source: {notPrincipals: ["+waypoint+"]}}], to: [{operation: {methods: [POST]}}]}]"),
 			added:   policy("p", pods+"action: DENY, rules: [{from: [{source: {notPrincipals: ["+waypoint+"]}}]}]"),
@@ -221,9 +229,9 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 			testutil.WriteFile(t, before, hintMesh+c.kept+c.removed)
 			testutil.WriteFile(t, after, hintMesh+c.kept+c.added)
 
-			requireHint(t, before, c.rule, c.hint)
+			requireHintInRelease(t, c.release, before, c.rule, c.hint)
 
-			out, code := runForStdout(t, "diff", before, after)
+			out, code := runForStdout(t, "diff", before, after, "--istio="+c.release)
 			if code != 1 || !strings.Contains(out, "proved") {
 				t.Fatalf("diff exited with %d, want 1 and a proved change:\n%s", code, out)
 			}
@@ -312,7 +320,7 @@ func TestHintsAboutWaypointsDoNotWidenAccess(t *testing.T) {
 			careful:  enrolled + noDelete + copied,
 		},
 		{
-			rule:     "l7-at-ztunnel",
+			rule:     "deny-l7-at-ztunnel",
 			caution:  waypointFirst,
 			before:   unlabeled + hintPolicy("p", pods+denyPost),
 			careless: unlabeled + hintPolicy("p", service+denyPost),
@@ -326,7 +334,7 @@ func TestHintsAboutWaypointsDoNotWidenAccess(t *testing.T) {
 			careful:  enrolled + hintPolicy("p", service+allowGet),
 		},
 		{
-			rule:     "l7-at-ztunnel",
+			rule:     "deny-l7-at-ztunnel",
 			caution:  copyFirst,
 			before:   unlabeled + own + hintPolicy("p", pods+denyDelete),
 			careless: enrolled + noDelete,

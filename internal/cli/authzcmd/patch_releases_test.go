@@ -36,11 +36,13 @@ func TestZtunnelPatchReleases(t *testing.T) {
 				{"1.31.6", mesh, check + "1.31.6", exitOK, "ALLOW"},
 				{"1.32.0", mesh, check + "1.32.0", exitDenied, "DENY"},
 				{"1.32.2", mesh, check + "1.32.2", exitOK, "ALLOW"},
+				{"1.33.0", mesh, check + "1.33.0", exitOK, "ALLOW"},
+				{"default", mesh, strings.TrimSuffix(check, " --istio "), exitOK, "ALLOW"},
 				{"added in 1.32.2", addition, diffFiles + " --istio 1.32.2", exitDenied, "DENIED -> ALLOWED"},
 				{"added in 1.32.0", addition, diffFiles + " --istio 1.32.0 --for shop/cart", withoutEffect, "!" + depends},
-				{"added in any release", addition, diffFiles, exitError, "--istio 1.32.2"},
+				{"added in any release", addition, diffFiles, exitError, "name your release, as in --istio 1.32."},
 				{"added in 1.32", addition, diffFiles + " --istio 1.32", exitError, depends},
-				{"added in an unknown release", addition, diffFiles + " --istio 1.33.1", exitError, depends},
+				{"added in a later release", addition, diffFiles + " --istio 1.33.1", exitDenied, "!" + depends},
 				{"added for one target", addition, diffFiles + " --for shop/cart", exitError, depends},
 				{"hides another edit", diffSides(closed+policy+noWeb, closed+policy), diffFiles, exitError, depends},
 				{"beside a harmless edit", edited(t, closed+policy, "[shop]", "[shop, shop]"), diffFiles, exitOK, "(proved)"},
@@ -55,5 +57,96 @@ func TestZtunnelPatchReleases(t *testing.T) {
 		{"beside an HTTP field", filesFromManifests(ambientMesh(), withPath), check + "1.32.2", exitDenied, "shop/p"},
 		{"lint, trust domains", filesFromManifests(ambientMesh(), withPath), "lint m.yaml", exitDenied, "depends on the Istio release"},
 		{"lint, empty selector", filesFromManifests(ambientMesh(), policyYAML("p", "selector: {}")), "lint m.yaml", exitDenied, "depends on the Istio release"},
+	})
+}
+
+// TestEmptySelectorOpensOlderReleases verifies that the default release does not hide an edit
+// that is harmless in it.
+func TestEmptySelectorOpensOlderReleases(t *testing.T) {
+	const rules = "rules: [{from: [{source: {namespaces: [shop]}}]}]"
+	edit := diffSides(ambientMesh()+policyYAML("p", rules), ambientMesh()+policyYAML("p", "selector: {}, "+rules))
+	after := filesFromManifests(ambientMesh(), policyYAML("p", "selector: {}, "+rules))
+	runCommandCases(t, []commandCase{
+		{"diff", edit, diffFiles, exitError, "1.32.2 changed how ztunnel enforces the empty selector of shop/p"},
+		{"diff in 1.31", edit, diffFiles + " --istio 1.31", exitError, "--istio 1.31.6"},
+		{"diff in 1.31.4", edit, diffFiles + " --istio 1.31.4", exitDenied, "DENIED -> ALLOWED"},
+		{"diff in 1.32.3", edit, diffFiles + " --istio 1.32.3", exitOK, "(proved)"},
+		{"lint", after, "lint m.yaml", exitDenied, "[empty-selector]"},
+		{"lint in 1.31.4", after, "lint m.yaml --istio 1.31.4", exitDenied, "[empty-selector]"},
+		{"lint in 1.32.3", after, "lint m.yaml --istio 1.32.3", exitOK, "![empty-selector]"},
+		{"lint in 1.33", after, "lint m.yaml --istio 1.33", exitOK, "![empty-selector]"},
+	})
+}
+
+// TestHTTPDenialAtZtunnel follows a DENY policy that is left over from sidecars, and the hint for it.
+func TestHTTPDenialAtZtunnel(t *testing.T) {
+	const (
+		denial  = "action: DENY, rules: [{to: [{operation: {paths: ['/admin*']}}]}]"
+		outage  = "error: AuthorizationPolicy shop/p spec.rules[0].to[0].operation.paths [deny-l7-at-ztunnel]"
+		request = "check m.yaml --for shop/cart --source web/front --path "
+		direct  = "check m.yaml --for Workload/shop/cart --source web/front --path /admin"
+	)
+	leftover := policyYAML("p", cartSelector+", "+denial)
+	plain := filesFromManifests(ambientMesh(), leftover)
+	behindWaypoint := meshWithWaypoint(waypointWithImage(""))
+	fixed := filesFromManifests(behindWaypoint,
+		policyYAML("copy", cartTargetRef+", action: DENY, rules: [{to: [{operation: {paths: ['/admin*'], ports: ['80']}}]}]"),
+		policyYAML("pods", cartSelector+", rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]"))
+	all := []commandCase{
+		{"lint", plain, "lint m.yaml", exitDenied, outage},
+		{"lint does not call it harmless", plain, "lint m.yaml", exitDenied, "!denies nothing"},
+		{"lint, despite the accepted warning", plain, "lint m.yaml --disable l7-at-ztunnel", exitDenied, outage},
+		{"lint, with only the Namespace", filesFromManifests(shopNamespaceYAML("istio.io/dataplane-mode: ambient"), leftover), "lint m.yaml", exitDenied, outage},
+		{"lint, behind a waypoint", filesFromManifests(behindWaypoint, leftover), "lint m.yaml", exitDenied, outage},
+		{"lint does not exempt the waypoint", filesFromManifests(behindWaypoint, leftover), "lint m.yaml", exitDenied, "!Then exempt"},
+		{"lint, with sidecars", filesFromManifests(sidecarMesh(), leftover), "lint m.yaml --disable path-bypass,l7-on-tcp-port", exitOK, "!ztunnel"},
+		{"lint in 1.31.5", plain, "lint m.yaml --istio 1.31.5", exitDenied, "denies nothing"},
+		{"diff", added(ambientMesh(), leftover), diffFiles, exitError, "the HTTP attributes of shop/p"},
+		{"diff in 1.32.3", added(ambientMesh(), leftover), diffFiles + " --istio 1.32.3", exitDenied, "ALLOWED -> DENIED"},
+		{"fixed, lint", fixed, "lint m.yaml --disable path-bypass", exitOK, "!ztunnel"},
+	}
+	for release, isClosed := range map[string]bool{
+		"": true, "1.27": false, "1.30.10": false, "1.31.5": false, "1.31.6": true, "1.32.1": false, "1.32.2": true, "1.33.0": true,
+	} {
+		flag := " --istio=" + release
+		leftoverCase := commandCase{"check in " + release, plain, request + "/items" + flag, exitOK, "ALLOW"}
+		if isClosed {
+			leftoverCase = commandCase{"check in " + release, plain, request + "/items" + flag, exitDenied, "DENY"}
+		}
+		all = append(all, leftoverCase,
+			commandCase{"fixed in " + release, fixed, request + "/items" + flag, exitOK, "ALLOW"},
+			commandCase{"fixed, denied path in " + release, fixed, request + "/admin" + flag, exitDenied, "DENY"},
+			commandCase{"fixed, at the pod in " + release, fixed, direct + flag, exitDenied, "DENY"})
+	}
+	runCommandCases(t, all)
+}
+
+func TestAliasesAtZtunnel(t *testing.T) {
+	const (
+		check   = "check m.yaml --for shop/cart --source "
+		finding = "[foreign-domain-at-ztunnel]"
+	)
+	base := ambientMesh() + "---\nmeshConfig: {trustDomain: corp.example, trustDomainAliases: [old.example]}\n"
+	admitting := func(principals string) string {
+		return policyYAML("p", cartSelector+", rules: [{from: [{source: {principals: ["+principals+"]}}]}]")
+	}
+	local := filesFromManifests(base, admitting("cluster.local/ns/web/sa/front"))
+	own := filesFromManifests(base, admitting("corp.example/ns/web/sa/front"))
+	both := admitting("corp.example/ns/web/sa/front, old.example/ns/web/sa/front")
+	runCommandCases(t, []commandCase{
+		{"cluster.local", local, check + "web/front", exitOK, "ALLOW"},
+		{"cluster.local in 1.30.9", local, check + "web/front --istio 1.30.9", exitOK, "ALLOW"},
+		{"cluster.local in 1.30.8", local, check + "web/front --istio 1.30.8", exitDenied, "DENY"},
+		{"alias", own, check + "old.example/ns/web/sa/front", exitOK, "ALLOW"},
+		{"alias in 1.32.0", own, check + "old.example/ns/web/sa/front --istio 1.32.0", exitDenied, "DENY"},
+
+		{"lint", local, "lint m.yaml", exitDenied, "works only since"},
+		{"lint in 1.31.4", local, "lint m.yaml --istio 1.31.4", exitDenied, "matches no client"},
+		{"lint in 1.31.5", local, "lint m.yaml --istio 1.31.5", exitOK, "!" + finding},
+		{"lint of the own domain", own, "lint m.yaml", exitDenied, `also matches "old.example/ns/web/sa/front"`},
+		{"lint after its hint", filesFromManifests(base, both), "lint m.yaml", exitOK, "0 errors, 0 warnings, 0 notes"},
+
+		{"diff", diffSides(base+both, base+admitting("corp.example/ns/web/sa/front")), diffFiles, exitError, "1.32.1 changed how"},
+		{"diff of explicit lists", added(base, both), diffFiles, exitDenied, "(proved)"},
 	})
 }

@@ -48,12 +48,8 @@ type policyMisconfiguration struct {
 // findEnforcers returns, for each policy in the input, the proxies that enforce
 // it.
 func (ac *proxyAuthzConfig) findEnforcers() []policyEnforcementReport {
-	version := ac.manifests.Mesh.Version
-	if ac.target != nil {
-		version = ac.target.Version
-	}
 	var out []policyEnforcementReport
-	for i, e := range lint.Enforcements(ac.manifests, version) {
+	for i, e := range lint.Enforcements(ac.manifests) {
 		p := &ac.manifests.Policies[i]
 		place := p.FieldLocation("")
 		one := policyEnforcementReport{

@@ -72,6 +72,7 @@ func (r predictedRequest) cases(name, mesh, want string) []commandCase {
 	default:
 		checkCode, testCode, replayCode = exitError, exitDenied, exitDenied
 		checkSays, testSays, replaySays = want, want, want
+		flags += " -o json" // It includes the notes.
 	}
 	files := map[string]string{
 		"m.yaml": mesh,
@@ -95,10 +96,13 @@ func TestCommandsPredictTheProxyThatRuns(t *testing.T) {
 	plain := waypointWithImage("")
 	withParameters := strings.Replace(plain, "spec: {", "spec: {infrastructure: {parametersRef: {kind: ConfigMap, name: options}}, ", 1)
 	pod := func(name, image string) string { return waypointPodYAML(name, "", "image: '"+image+"'") }
+	defaults := func(name, image string) string {
+		return strings.Replace(imagePatchYAML(classLabel, image), "name: options, namespace: shop", "name: "+name+", namespace: istio-system", 1)
+	}
 	var all []commandCase
 	for _, c := range []struct{ name, mesh, want string }{
 		{"annotation", meshWithWaypoint(waypointWithImage(gowaypointImage)), isDenied},
-		{"default for the class", meshWithWaypoint(plain, imagePatchYAML(classLabel, gowaypointImage)), isDenied},
+		{"default for the class", meshWithWaypoint(plain, defaults("a", gowaypointImage)), isDenied},
 		{"parameters", meshWithWaypoint(withParameters, imagePatchYAML("", gowaypointImage)), isDenied},
 		{"pods", meshWithWaypoint(plain, pod("a", gowaypointImage)), isDenied},
 		{"annotation that is newer than the pods", meshWithWaypoint(waypointWithImage(gowaypointImage), pod("a", envoyImage)), isDenied},
@@ -107,11 +111,15 @@ func TestCommandsPredictTheProxyThatRuns(t *testing.T) {
 		{"only a Gateway", plain, isAllowedOnlyByEnvoy},
 		{"annotation for Envoy", meshWithWaypoint(waypointWithImage(envoyImage)), isAllowedOnlyByEnvoy},
 		{"annotation without a slash", meshWithWaypoint(waypointWithImage("gowaypoint:1")), isAllowedOnlyByEnvoy},
+		{"OpenShift's image", meshWithWaypoint(plain, pod("a", "registry.example/ossm/istio-proxyv2-rhel9@sha256:00")), isAllowedOnlyByEnvoy},
+		{"default in another namespace", meshWithWaypoint(plain, imagePatchYAML(classLabel, gowaypointImage)), isAllowedOnlyByEnvoy},
+		{"parameters without an image", meshWithWaypoint(withParameters, imagePatchYAML("", "")), isAllowedOnlyByEnvoy},
 		{"patch for another Gateway", meshWithWaypoint(plain, imagePatchYAML("", gowaypointImage)), isAllowedOnlyByEnvoy},
 
 		{"only policies", "", dependsOnProxy},
-		{"unknown image", meshWithWaypoint(waypointWithImage("registry.example/proxy:1")), dependsOnProxy},
-		{"missing parameters", meshWithWaypoint(withParameters), dependsOnProxy},
+		{"unknown image", meshWithWaypoint(waypointWithImage("registry.example/proxy:1")), "its name must contain gowaypoint"},
+		{"missing parameters", meshWithWaypoint(withParameters), "add ConfigMap shop/options"},
+		{"two defaults", meshWithWaypoint(plain, defaults("a", gowaypointImage), defaults("b", envoyImage)), "merge ConfigMap istio-system/a and"},
 		{"pods of both kinds", meshWithWaypoint(plain, pod("a", gowaypointImage), pod("b", envoyImage)), dependsOnProxy},
 	} {
 		all = append(all, predictedRequest{"web/front", "/admin/", ""}.cases(c.name, c.mesh+policy, c.want)...)
@@ -123,6 +131,7 @@ func TestCommandsPredictTheProxyThatRuns(t *testing.T) {
 		commandCase{"cluster with gowaypoint", nil, check + cluster(gowaypointImage), exitDenied, `a backend may read the path as "/admin"`},
 		commandCase{"cluster with Envoy", nil, check + cluster(envoyImage), exitOK, "ALLOW"},
 		commandCase{"switch in a file", filesFromManifests(waypointWithImage(gowaypointImage)), check + " -f m.yaml" + cluster(envoyImage), exitDenied, "DENY"},
+		commandCase{"default in a file", filesFromManifests(defaults("a", gowaypointImage)), check + " -f m.yaml" + cluster(envoyImage), exitDenied, "DENY"},
 		commandCase{"sidecar", filesFromManifests(sidecarMesh(), policyYAML("p", cartSelector+deniesExactly)), check + " -f m.yaml", exitOK, "ALLOW"},
 	))
 }
@@ -239,4 +248,33 @@ func TestDiffTriesNamedValuesOnGowaypoint(t *testing.T) {
 			commandCase{c.name + " on Envoy", editedFiles(envoy, c.before, c.after), diffOldAndNew, exitOK, plainProof})
 	}
 	runCommandCases(t, all)
+}
+
+// TestFilesChangeSettingsOfRunningPods verifies that pods show a waypoint's settings, except
+// for what the files will change.
+func TestFilesChangeSettingsOfRunningPods(t *testing.T) {
+	const (
+		front = "cluster.local/ns/web/sa/front"
+		check = "check --for shop/cart --source web/front --source-ip 10.0.0.7 --remote-ip 198.51.100.7"
+	)
+	office := allowRulesYAML("p", cartTargetRef, "{from: [{source: {remoteIpBlocks: [198.51.100.0/24]}}]}")
+	proxyConfig := func(list string) string {
+		return objectYAML("networking.istio.io/v1beta1", "ProxyConfig", "all", "", "environmentVariables: {GOWAYPOINT_TRUSTED_GATEWAYS: "+list+"}")
+	}
+	mesh := func(variable string) string {
+		container := "image: '" + gowaypointImage + "', env: [{name: GOWAYPOINT_TRUSTED_GATEWAYS, " + variable + "}]"
+		return meshWithWaypoint(waypointWithImage(""), waypointPodYAML("a", "", container), office)
+	}
+	cluster := fakeKubectl(t, mesh("value: "+front), proxyConfig(front))
+	withoutProxyConfig := fakeKubectl(t, mesh("value: "+front))
+	annotation := `metadata: {annotations: {proxy.istio.io/config: 'proxyMetadata: {GOWAYPOINT_TRUSTED_GATEWAYS: none}'}, `
+	annotated := filesFromManifests(strings.Replace(waypointWithImage(""), "metadata: {", annotation, 1))
+	runCommandCases(t, []commandCase{
+		{"as it runs", nil, check + cluster, exitOK, "ALLOW"},
+		{"unchanged", filesFromManifests(proxyConfig(front)), check + " -f m.yaml" + cluster, exitOK, "ALLOW"},
+		{"changed", filesFromManifests(proxyConfig("none")), check + " -f m.yaml" + cluster, exitDenied, "DENY"},
+		{"source that was not read", filesFromManifests(waypointWithImage("")), check + " -f m.yaml" + withoutProxyConfig, exitOK, "ALLOW"},
+		{"annotation loses to the variable", annotated, check + " -f m.yaml" + cluster, exitOK, "ALLOW"},
+		{"value in a Secret", filesFromManifests(mesh("valueFrom: {secretKeyRef: {name: a, key: b}}")), check + " -f m.yaml -o json", exitError, "valueFrom"},
+	})
 }

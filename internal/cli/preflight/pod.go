@@ -1,14 +1,14 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
 	"slices"
 	"strings"
 
-	"sigs.k8s.io/yaml"
-
+	"github.com/gowaypoint/gowaypoint/authz/x/waypointpod"
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
@@ -57,46 +57,19 @@ func podFindings(pod *replicas.Pod) (out []IncompatibleSetting) {
 	return out
 }
 
-// An overlay is a ConfigMap with patches for the Deployment that istiod
-// generates.
-type overlay struct {
-	Metadata struct{ Name, Namespace, CreationTimestamp string }
-	Data     struct{ Deployment string }
-}
-
-// image returns the image that o sets for the proxy, or "".
-func (o *overlay) image() string {
-	var patch struct {
-		Spec struct{ Template replicas.Pod }
-	}
-	// istiod deploys nothing with an invalid patch, so that one sets no image.
-	_ = yaml.Unmarshal([]byte(o.Data.Deployment), &patch)
-	for _, c := range patch.Spec.Template.Spec.Containers {
-		if c.Name == replicas.ProxyContainer {
-			return c.Image
-		}
-	}
-	return ""
-}
-
 // DefaultImage returns the image that a ConfigMap in istioNamespace sets for all
 // Gateways of a class, and that ConfigMap. The image is "" if there is none.
 func DefaultImage(
 	ctx context.Context, k kubectl.Command, class, istioNamespace string,
 ) (image, source string, err error) {
-	var found struct{ Items []overlay }
-	err = k.Get(ctx, &found, "configmaps", "-n", istioNamespace, "-l", "gateway.istio.io/defaults-for-class="+class)
-	if len(found.Items) == 0 {
-		return "", "", err
+	var found struct{ Items []*waypointpod.ConfigMap }
+	err = k.Get(ctx, &found, "configmaps", "-n", istioNamespace, "-l", waypointpod.ClassLabel+"="+class)
+	defaults, choiceErr := waypointpod.ChooseDefaults(found.Items)
+	if defaults == nil {
+		return "", "", cmp.Or(err, choiceErr)
 	}
-	// istiod uses only the oldest.
-	o := slices.MinFunc(found.Items, func(a, b overlay) int {
-		return strings.Compare(a.Metadata.CreationTimestamp, b.Metadata.CreationTimestamp)
-	})
-	return o.image(), o.name(), err
+	return defaults.Image(), "ConfigMap " + defaults.Metadata.String(), err
 }
-
-func (o *overlay) name() string { return "ConfigMap " + o.Metadata.Namespace + "/" + o.Metadata.Name }
 
 // findImageOverrides returns the ConfigMaps that set the image of the Gateway g
 // whatever its annotation says. If it cannot read some, it also returns an error.
@@ -108,12 +81,12 @@ func findImageOverrides(
 		names = append(names, source)
 	}
 	if name := g.Spec.Infrastructure.ParametersRef.Name; name != "" {
-		var own overlay
+		var own waypointpod.ConfigMap
 		if ownErr := k.Get(ctx, &own, "configmap", name, "-n", g.Metadata.Namespace); ownErr != nil {
 			err = ownErr
 		}
-		if own.image() != "" {
-			names = append(names, own.name())
+		if own.Image() != "" {
+			names = append(names, "ConfigMap "+own.Metadata.String())
 		}
 	}
 	return names, err

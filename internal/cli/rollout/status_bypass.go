@@ -68,7 +68,7 @@ func (c *policyChecker) findBypassable(services []istio.Object) ([]istio.Object,
 		return nil, err
 	}
 	isOpen := map[istio.Object]bool{}
-	for _, e := range lint.Enforcements(set, set.Mesh.Version) {
+	for _, e := range lint.Enforcements(set) {
 		for _, pitfall := range e.Traps {
 			if pitfall.ID == findingid.AroundWaypoint {
 				isOpen[pitfall.Service] = true

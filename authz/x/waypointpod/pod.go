@@ -1,0 +1,220 @@
+// Package waypointpod finds out which image a waypoint runs, and with which
+// GOWAYPOINT_ settings. [Sources.Render] predicts the pod that istiod deploys for a
+// Gateway, and [Pod.Setting] reads a pod as the proxy does.
+//
+// The types of Kubernetes objects hold only the fields that matter, and can be
+// decoded with [encoding/json]. An error says what the objects leave open, and
+// is phrased as the step that settles it.
+package waypointpod
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+)
+
+const (
+	// ImageAnnotation sets the image. istiod reads it from a Gateway's metadata.
+	ImageAnnotation = "sidecar.istio.io/proxyImage"
+	// SettingPrefix starts the name of each of gowaypoint's own settings.
+	SettingPrefix = "GOWAYPOINT_"
+
+	configAnnotation = "proxy.istio.io/config"
+	configVariable   = "PROXY_CONFIG"
+	proxyContainer   = "istio-proxy"
+
+	// indirectValue stands for a value in another object. No variable can contain it.
+	indirectValue = "\x00"
+)
+
+// A Template is a Pod, a pod template or a patch for one.
+type Template struct {
+	Metadata struct {
+		Annotations map[string]*string // nil deletes one
+	}
+	Spec struct{ Containers []container }
+}
+
+type container struct {
+	Name, Image string
+	Env         []variable
+	EnvFrom     []any
+}
+
+type variable struct {
+	Name, Value string
+	ValueFrom   any
+	Directive   string `json:"$patch"`
+}
+
+// A Pod holds what selects a waypoint's proxy and configures it. Its maps are
+// never modified, so copies can share them.
+type Pod struct {
+	// Image is "" for Istio's default.
+	Image string
+	// AnnotatedImage is the value of [ImageAnnotation], which istiod copies from
+	// the Gateway.
+	AnnotatedImage string
+
+	// These are the three places of a setting, in order of precedence.
+	env, annotated, inConfig map[string]string
+
+	hasEnvFrom bool
+}
+
+// Pod returns the pod that t describes.
+func (t *Template) Pod() Pod { return Pod{}.patched(t) }
+
+// patched returns p with t as a strategic merge patch.
+func (p Pod) patched(t *Template) Pod {
+	if image, ok := t.Metadata.Annotations[ImageAnnotation]; ok {
+		p.AnnotatedImage = valueOf(image)
+	}
+	if config, ok := t.Metadata.Annotations[configAnnotation]; ok {
+		p.annotated = settingsInConfig(valueOf(config))
+	}
+
+	p.env = settingsIn(p.env) // a copy
+	for _, c := range t.Spec.Containers {
+		if c.Name != proxyContainer {
+			continue
+		}
+		p.Image = cmp.Or(c.Image, p.Image)
+		p.hasEnvFrom = p.hasEnvFrom || len(c.EnvFrom) > 0
+		for _, v := range c.Env {
+			switch {
+			case v.Name == configVariable:
+				p.inConfig = settingsInConfig(v.Value)
+			case v.Directive == "delete":
+				delete(p.env, v.Name)
+			case !strings.HasPrefix(v.Name, SettingPrefix):
+			case v.ValueFrom != nil:
+				p.env[v.Name] = indirectValue
+			default:
+				p.env[v.Name] = v.Value
+			}
+		}
+	}
+	return p
+}
+
+func valueOf(s *string) string {
+	if s == nil {
+		return ""
+	}
+	return *s
+}
+
+// settingsInConfig returns the settings in text, a ProxyConfig in YAML or JSON.
+func settingsInConfig(text string) map[string]string {
+	if !strings.Contains(text, SettingPrefix) {
+		return nil
+	}
+	var config struct {
+		ByJSONName  map[string]string `json:"proxyMetadata"`
+		ByProtoName map[string]string `json:"proxy_metadata"`
+	}
+	// No proxy starts with an invalid value.
+	_ = yaml.Unmarshal([]byte(text), &config)
+	return settingsIn(config.ByProtoName, config.ByJSONName)
+}
+
+// settingsIn returns the settings among the given variables. Later maps take
+// precedence.
+func settingsIn(variables ...map[string]string) map[string]string {
+	settings := map[string]string{}
+	for _, m := range variables {
+		for name, value := range m {
+			if strings.HasPrefix(name, SettingPrefix) {
+				settings[name] = value
+			}
+		}
+	}
+	return settings
+}
+
+// Setting returns the value that the proxy in p uses for a GOWAYPOINT_ setting,
+// or "" if it is not set. It returns an error if the value may come from a
+// Secret or another object that the pod refers to.
+func (p Pod) Setting(name string) (string, error) {
+	value, isInEnv := p.env[name]
+	if value == indirectValue || (p.hasEnvFrom && !isInEnv) {
+		return "", fmt.Errorf("give %s a value in the env of the waypoint's container, even an empty one, because valueFrom and envFrom are not read", name)
+	}
+	if value != "" {
+		return value, nil
+	}
+	if value, ok := p.annotated[name]; ok {
+		return value, nil
+	}
+	return p.inConfig[name], nil
+}
+
+// Settings returns the result of [Pod.Setting] for each setting that is known to
+// have a value.
+func (p Pod) Settings() map[string]string {
+	all := settingsIn(p.inConfig, p.annotated, p.env)
+	for name := range all {
+		all[name], _ = p.Setting(name) // An unknown value is "".
+	}
+	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
+	return all
+}
+
+// Reannotated returns p, a running pod, after istiod has copied the current
+// annotations of its Gateway. rendered is the result of [Sources.Render].
+func (p Pod) Reannotated(rendered Pod) Pod {
+	if p.AnnotatedImage != rendered.AnnotatedImage {
+		p.Image = rendered.Image
+	}
+	if len(rendered.annotated) > 0 {
+		p.annotated = rendered.annotated
+	}
+	return p
+}
+
+// Updated returns p, a running pod, with the differences between before and after,
+// which are results of [Sources.Render]. Unlike after, it keeps whatever the
+// sources do not explain, such as the image that a webhook has set.
+func (p Pod) Updated(before, after Pod) Pod {
+	if before.Image != after.Image {
+		p.Image = after.Image
+	}
+	p.env = withChanges(p.env, before.env, after.env)
+	p.inConfig = withChanges(p.inConfig, before.inConfig, after.inConfig)
+	p.annotated = withChanges(p.annotated, before.annotated, after.annotated)
+	p.hasEnvFrom = p.hasEnvFrom || after.hasEnvFrom
+	return p
+}
+
+func withChanges(current, before, after map[string]string) map[string]string {
+	updated := settingsIn(current)
+	for name := range before {
+		if _, isKept := after[name]; !isKept {
+			delete(updated, name)
+		}
+	}
+	for name, value := range after {
+		if old, wasSet := before[name]; !wasSet || old != value {
+			updated[name] = value
+		}
+	}
+	return updated
+}
+
+// RunsGowaypoint reports whether the name of image shows it to be gowaypoint's.
+func RunsGowaypoint(image string) bool {
+	return strings.Contains(image, "gowaypoint") && !RunsEnvoy(image)
+}
+
+// RunsEnvoy reports whether image is "", for Istio's default, or its name shows
+// it to be Envoy's. OpenShift calls that image istio-proxyv2-rhel9.
+func RunsEnvoy(image string) bool {
+	name, _, _ := strings.Cut(path.Base(image), ":")
+	hasEnvoyName := strings.Contains(name, "proxyv2") || strings.HasPrefix(name, "envoy")
+	return image == "" || (hasEnvoyName && !strings.Contains(name, "gowaypoint"))
+}
