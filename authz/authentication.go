@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 )
@@ -24,20 +25,47 @@ type TokenRejection struct {
 // copies, and in the requests of the middleware and the interceptors.
 type authentications = setup.Authentications
 
-// authenticate returns r, or a copy that holds the result of the RequestAuthentications of c.
-// It also returns their denial, if any.
-func (c Chain) authenticate(r *Request) (_ *Request, rejection *TokenRejection) {
+// An authenticatedRequest is a copy of a request that holds the results of the
+// RequestAuthentications of a chain.
+type authenticatedRequest struct {
+	request   Request
+	rejection *TokenRejection
+
+	firstResult setup.Authentication // most chains have no other
+	pool        *sync.Pool
+}
+
+// authenticate applies the RequestAuthentications of c to r. It returns nil if there are none,
+// or if r already holds their results, which then accept it.
+func (c Chain) authenticate(r *Request) (a *authenticatedRequest) {
 	for i := range c {
 		s := cmp.Or(c[i].Enforced, c[i].Shadow)
-		if s == nil || !s.authenticates(r) {
+		if s == nil || !s.authenticates(r) || setup.AuthenticationOf(r, s.config().Mesh) != nil {
 			continue
 		}
-		var a *setup.Authentication
-		if r, a = s.authenticate(r); a.Status != 0 && rejection == nil {
-			rejection = &TokenRejection{Status: a.Status, Reason: a.Reason}
+		var result *setup.Authentication
+		if a == nil {
+			a = s.authenticatedRequestPool.Get().(*authenticatedRequest)
+			a.pool = &s.authenticatedRequestPool
+			a.request = *r
+			r = &a.request
+			result = &a.firstResult
+		} else {
+			result = new(setup.Authentication)
+		}
+		s.authenticate(r, result)
+		if result.Status != 0 && a.rejection == nil {
+			a.rejection = &TokenRejection{Status: result.Status, Reason: result.Reason}
 		}
 	}
-	return r, rejection
+	return a
+}
+
+// release returns a to its pool, dropping its references to the request.
+func (a *authenticatedRequest) release() {
+	pool := a.pool
+	*a = authenticatedRequest{}
+	pool.Put(a)
 }
 
 func (t *TokenRejection) verdict() Verdict {
@@ -50,22 +78,17 @@ func (s *PolicySet) authenticates(r *Request) bool {
 	return mesh != nil && mesh.Authenticate != nil && r.HTTP
 }
 
-// authenticate returns the result of the RequestAuthentications, which s must have, and r
-// or a copy that holds it.
-func (s *PolicySet) authenticate(r *Request) (*Request, *setup.Authentication) {
-	mesh := s.config().Mesh
-	if a := setup.AuthenticationOf(r, mesh); a != nil {
-		return r, a
-	}
+// authenticate applies the RequestAuthentications, which s must have, to the copy r. It stores
+// their outcome in result, and adds that to r.
+func (s *PolicySet) authenticate(r *Request, result *setup.Authentication) {
 	t := setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers}
 	t.ClaimsUnknown = r.Metadata == nil || r.ClaimsUnknown
 	if !t.ClaimsUnknown {
 		t.Token = tokenIn(r.Metadata)
 	}
-	a := mesh.Authenticate(t)
-	r = new(*r)
-	setup.AddAuthentication(r, mesh, a)
-	return r, a
+	mesh := s.config().Mesh
+	mesh.Authenticate(t, result)
+	setup.AddAuthentication(r, mesh, result)
 }
 
 // tokenIn returns the token in m, or nil if there is none.
@@ -78,12 +101,18 @@ func tokenIn(m Metadata) *setup.Token {
 		return nil
 	}
 	claims := payload.GetStructValue()
-	return &setup.Token{Given: claims.AsMap(), Converted: claims, Payload: payload}
+	return setup.NewToken(claims.AsMap(), claims)
 }
 
 // useToken makes e evaluate its request as the JWT filter passes it on.
 func (e *requestEvaluator) useToken() {
-	r, a := e.policySet.authenticate(e.request)
+	r := e.request
+	a := setup.AuthenticationOf(r, e.policySet.config().Mesh)
+	if a == nil { // The set is used without its chain.
+		r = new(*r)
+		a = new(setup.Authentication)
+		e.policySet.authenticate(r, a)
+	}
 	e.token = &a.AtWaypoint
 	if e.policySet.config().IsAtPod {
 		e.token = &a.AtPod

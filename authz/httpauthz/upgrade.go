@@ -15,6 +15,9 @@ import (
 // server that does not support the protocol (RFC 9110, section 7.8). It is not
 // rejected, because Java's HttpClient sends this offer to every server.
 func stripUnsafeUpgrades(r *http.Request) *http.Request {
+	if len(r.Header["Upgrade"]) == 0 {
+		return r
+	}
 	var kept []string
 	offers := strings.Split(strings.Join(r.Header["Upgrade"], ","), ",")
 	for _, offer := range offers {

@@ -66,19 +66,14 @@ func oneTokenProblem(rules []jwtsim.JWTRuleSettings) string {
 
 // authenticate implements [setup.Mesh].Authenticate. Both groups of policies see the token,
 // which stays in the request.
-func (a *claimsAuthenticator) authenticate(t setup.TokenRequest) *setup.Authentication {
-	both := &struct { // one allocation for both
-		request authn.Request
-		result  setup.Authentication
-	}{request: authn.NewRequest(&t, a.claimHeaders)}
-	r, result := &both.request, &both.result
+func (a *claimsAuthenticator) authenticate(t setup.TokenRequest, result *setup.Authentication) {
+	r := new(authn.NewRequest(&t, a.claimHeaders))
 	r.View.ClaimsUnknown = t.ClaimsUnknown
 	if !jwtrule.IsPreflight(r) {
 		result.Status, result.Reason = a.apply(r, t.Token)
 	}
 	result.AtWaypoint = r.View
 	result.AtPod = r.View
-	return result
 }
 
 // apply adds token, which may be nil, to r. It returns the status and the reason of a
@@ -92,24 +87,23 @@ func (a *claimsAuthenticator) apply(r *authn.Request, token *setup.Token) (statu
 	if a.problem != "" {
 		return statusUnauthorized, a.problem
 	}
-	// The application has checked the times, by its own clock.
-	fields := token.Converted.GetFields()
-	parties := map[string]any{"iss": fields["iss"].AsInterface(), "aud": fields["aud"].AsInterface()}
 	for _, rules := range a.filters {
 		_, readers, err := jwtsim.FindToken(r, rules)
 		if err != nil {
 			return statusUnauthorized, severalTokensReason
 		}
-		if readers == nil { // The application found the token in another way.
-			readers = rules
-		} else if len(rules) > 1 {
+		// Without readers, the application has found the token in another way.
+		if readers != nil && len(rules) > 1 {
 			rules = jwtsim.Restrict(rules, readers)
 		}
-		if status, reason = jwtsim.Rejection(parties, rules, time.Time{}); status != 0 {
-			return status, reason
+		rule := jwtsim.AcceptingRule(rules, token.Parties)
+		if rule == nil || jwtsim.UnmetRule(rules, token.Parties) != nil {
+			// The application has checked the times, by its own clock.
+			fields := token.Converted.GetFields()
+			parties := map[string]any{"iss": fields["iss"].AsInterface(), "aud": fields["aud"].AsInterface()}
+			return jwtsim.Rejection(parties, rules, time.Time{})
 		}
-		rule, _ := jwtsim.RuleFor(readers, parties)
-		if invalid := addOutput(r, &rule, token); invalid != "" {
+		if invalid := addOutput(r, rule, token); invalid != "" {
 			return statusUnauthorized, fmt.Sprintf("the token's claim for the header %s has a control character", invalid)
 		}
 	}
@@ -145,12 +139,14 @@ func addOutput(r *authn.Request, rule *jwtsim.JWTRuleSettings, token *setup.Toke
 	if rule.Output.PayloadHeader() != "" {
 		payload = jwtrule.EncodePayload(token.Given)
 	}
+	headers, invalid := rule.Output.Headers(token.Converted, payload)
+	if r.View.Added == nil {
+		r.View.Added = headers
+		return invalid
+	}
 	for _, name := range rule.Output.HeaderNames() {
 		r.DelHeader(name) // The other proxy may have set it.
 	}
-	headers, invalid := rule.Output.Headers(token.Converted, payload)
-	for i := 0; i < len(headers); i += 2 {
-		r.AddHeader(headers[i], headers[i+1])
-	}
+	r.View.Added = append(r.View.Added, headers...)
 	return invalid
 }

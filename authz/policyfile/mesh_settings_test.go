@@ -2,9 +2,11 @@ package policyfile_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -80,5 +82,29 @@ func TestTrustDomainOption(t *testing.T) {
 	_, err := policyfile.Options{TrustDomain: "spiffe://corp.example"}.Parse(policies)
 	if want := "invalid Options.TrustDomain"; !strings.Contains(fmt.Sprint(err), want) {
 		t.Errorf("error = %v, want %q", err, want)
+	}
+}
+
+// TestEachLoadOfJoinedChainAuthenticates also evaluates a set without its chain.
+func TestEachLoadOfJoinedChainAuthenticates(t *testing.T) {
+	load := func(rule string) authz.Chain {
+		return testutil.Must(policyfile.Options{Log: discardLogger}.Parse(authenticationYAML(rule) +
+			policyYAML("shop", "p", "{"+cartTargetRefs+`, rules: [{when: [{key: "request.headers[x-user]", values: [ann]}]}]}`)))
+	}
+	bySubject := load("{issuer: a, outputClaimToHeaders: [{header: x-user, claim: sub}]}")
+	byName := load("{issuer: a, audiences: [cart], outputClaimToHeaders: [{header: x-user, claim: name}]}")
+	for _, c := range []struct {
+		name, audience string
+		allowed        bool
+	}{{"ann", "cart", true}, {"bob", "cart", false}, {"ann", "blog", false}} {
+		r := newGetRequest("/")
+		r.SetHeaders(map[string][]string{"x-user": {"ann"}})
+		testutil.NoError(t, r.SetClaims(map[string]any{"iss": "a", "sub": "ann", "name": c.name, "aud": c.audience}))
+		if v := slices.Concat(bySubject, byName).Decide(r); v.Allowed != c.allowed {
+			t.Errorf("%+v: the chain gives %v", c, v)
+		}
+		if d := byName[0].Enforced.Decide(r); d.Allowed != c.allowed {
+			t.Errorf("%+v: the set gives %v", c, d)
+		}
 	}
 }

@@ -49,18 +49,20 @@ func (r *Request) Header(name string) (string, bool) {
 	if !ok {
 		return "", false
 	}
-	lines := []string{first}
-	for i := 1; ; i++ {
+	if _, isRepeated := r.View.Header(r.sent, name, 1); !isRepeated {
+		return first, true
+	}
+	skipsEmpty := authz.OneLine(name)
+	var lines []string
+	for i := 0; ; i++ {
 		line, ok := r.View.Header(r.sent, name, i)
 		if !ok {
-			break
+			return strings.Join(lines, ","), true
 		}
-		lines = append(lines, line)
+		if line != "" || !skipsEmpty {
+			lines = append(lines, line)
+		}
 	}
-	if len(lines) > 1 && authz.OneLine(name) {
-		lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" })
-	}
-	return strings.Join(lines, ","), true
 }
 
 // Cookie implements jwtrule.Request.
@@ -84,6 +86,9 @@ func (r *Request) DelHeader(name string) {
 	v := &r.View
 	if !slices.Contains(v.Removed, name) {
 		v.Removed = append(slices.Clip(v.Removed), name)
+	}
+	if !slices.Contains(v.Added, name) {
+		return
 	}
 	var kept []string
 	for pair := range slices.Chunk(v.Added, 2) {

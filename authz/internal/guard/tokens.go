@@ -30,7 +30,8 @@ func (p *Policies) authenticate(ctx context.Context, chain authz.Chain, c *Call)
 		if p.verifiesTokens() {
 			a = p.verifier(chain, rules).Verify(ctx, r)
 		} else {
-			a = mesh.Authenticate(setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers, Token: given})
+			a = new(setup.Authentication)
+			mesh.Authenticate(setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers, Token: given}, a)
 		}
 		if a.Status != 0 {
 			return Decision{Reason: a.Reason, TokenRejection: a}

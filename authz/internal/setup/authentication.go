@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 )
 
 // A TokenRequest holds the parts of an HTTP request that RequestAuthentications read.
@@ -28,6 +30,18 @@ type Token struct {
 	// that every rule splits.
 	Converted *structpb.Struct
 	Payload   *structpb.Value
+	Parties   jwtrule.Parties
+}
+
+// NewToken returns the token with the given claims.
+func NewToken(given map[string]any, converted *structpb.Struct) *Token {
+	fields := converted.GetFields()
+	return &Token{
+		Given:     given,
+		Converted: converted,
+		Payload:   structpb.NewStructValue(jwtrule.SplitClaims(converted, jwtrule.DefaultSpaceDelimitedClaims())),
+		Parties:   jwtrule.PartiesOf(fields["iss"].AsInterface(), fields["aud"].AsInterface()),
+	}
 }
 
 // Claims implements [ClaimSource].

@@ -10,8 +10,8 @@ type Mesh struct {
 	TrustDomains []string
 
 	// Authenticate applies the RequestAuthentications to a request whose token the program
-	// has verified. It is nil if there are none.
-	Authenticate func(TokenRequest) *Authentication
+	// has verified, and fills in a zero result. It is nil if there are none.
+	Authenticate func(t TokenRequest, result *Authentication)
 	// JWTRules is the *authn.Rules with which a server verifies tokens itself, or nil. That
 	// package imports this one.
 	JWTRules any

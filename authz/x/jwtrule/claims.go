@@ -144,3 +144,25 @@ func newString(s string) *structpb.Value {
 	both.value.Kind = &both.kind
 	return &both.value
 }
+
+// Parties holds the claims that decide which rule accepts a token.
+type Parties struct {
+	Issuer    string
+	Audiences []string
+}
+
+// PartiesOf returns the parties of a token whose claims iss and aud have the given
+// JSON values. It ignores what is not a string.
+func PartiesOf(iss, aud any) (p Parties) {
+	p.Issuer, _ = iss.(string)
+	list, ok := aud.([]any)
+	if !ok {
+		list = []any{aud}
+	}
+	for _, one := range list {
+		if text, ok := one.(string); ok {
+			p.Audiences = append(p.Audiences, text)
+		}
+	}
+	return p
+}

@@ -76,9 +76,14 @@ type Audiences []string
 // Accept reports whether a token with the given audiences is accepted. Like
 // Envoy, it ignores an http or https scheme and a trailing slash.
 func (a Audiences) Accept(audiences []string) bool {
-	return len(a) == 0 || slices.ContainsFunc(audiences, func(got string) bool {
-		return slices.ContainsFunc(a, func(want string) bool { return normalize(want) == normalize(got) })
-	})
+	for _, want := range a {
+		for _, got := range audiences {
+			if normalize(want) == normalize(got) {
+				return true
+			}
+		}
+	}
+	return len(a) == 0
 }
 
 // Spellings returns the audiences that [Audiences.Accept] takes for those in a,

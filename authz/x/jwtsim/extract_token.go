@@ -53,7 +53,11 @@ func FindToken(r jwtrule.Request, rules []JWTRuleSettings) (token string, reader
 				return "", nil, ErrSeveralTokens
 			}
 			token = text
-			readers = append(readers, rules[i])
+			if readers == nil {
+				readers = slices.Clip(rules[i : i+1]) // saves a copy for most requests
+			} else {
+				readers = append(readers, rules[i])
+			}
 		}
 	}
 	return token, readers, nil
