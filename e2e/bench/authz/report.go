@@ -212,9 +212,12 @@ request with and without RBAC, and the difference. A number in parentheses is th
 	if err != nil {
 		return err
 	}
+	tokens, err := r.tokenSection()
+	if err != nil {
+		return err
+	}
+	b.WriteString("\n" + tokens + tokenNextHeading)
 	fmt.Fprintf(&b, `
-## Commands on large directories
-
 Each command runs on generated manifests: many namespaces with Services, Deployments, waypoints and policies of one to
 four rules. The manifests also include a long path list, a Service with many rules and an object with many keys, all
 of which grow with the number of policies. For diff, one policy is changed. For suggest, the log has five lines per
@@ -222,8 +225,14 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 
 %s`, folders)
 	b.WriteString("\n## Targets\n\nDecisions are measured in CPU time. Compilation and commands use the lower of " +
-		"wall-clock time and CPU time, to exclude other load on the machine.\n\n| Measurement | Target | Measured " +
-		"| Result |\n|---|---|---|---|\n")
+		"wall-clock time and CPU time, to exclude other load on the machine.\n\n" + targetTable(results))
+	_, err = io.WriteString(w, b.String())
+	return err
+}
+
+func targetTable(results []TargetResult) string {
+	var b strings.Builder
+	b.WriteString("| Measurement | Target | Measured | Result |\n|---|---|---|---|\n")
 	for _, x := range results {
 		met := "met"
 		if !x.TargetMet {
@@ -232,8 +241,7 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.FormattedLimit,
 			formatValue(x.MeasuredValue, x.Unit), met)
 	}
-	_, err = io.WriteString(w, b.String())
-	return err
+	return b.String()
 }
 
 func engineBenchmarkName(engine string, n int) string {

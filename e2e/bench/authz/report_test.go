@@ -1,6 +1,7 @@
 package authzbench
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -20,6 +21,9 @@ func fakeBenchmarkOutput(decide string) []byte {
 			for j, n := range PolicyCounts {
 				line(engineBenchmarkName(engine, n), fmt.Sprint(100+900*i+j), "")
 			}
+		}
+		for _, row := range tokenRows {
+			line("Token/via="+row.name, cmp.Or(map[string]string{"cedar": "5000"}[row.name], "2000"), "")
 		}
 		line("Target/decide/set=get-only", "40", "")
 		line("Target/decide/set=exact-10000x10", decide, "")
@@ -109,5 +113,19 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	// A report without benchmark results must not pass.
 	if _, err := (&Report{EngineBenchmarkOutput: []byte("PASS\n")}).CheckTargets(); err == nil {
 		t.Error("CheckTargets() without benchmarks succeeded, want an error")
+	}
+}
+
+func TestOnlyTokenSectionIsReplaced(t *testing.T) {
+	r := &Report{EngineBenchmarkOutput: fakeBenchmarkOutput("900")}
+	const before, after = "# Title\n\n", tokenNextHeading + "rest\n"
+	got, err := r.ReplaceTokenSection(before + tokenHeading + "stale figures\n\n" + after)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{before + tokenHeading, "| `Decide` | 2 µs | 0.40 | 0 |\n", "| 2 µs | met |\n\n" + after} {
+		if !strings.Contains(got, want) || strings.Contains(got, "stale") {
+			t.Errorf("the report is:\n%s\nwant %q, and no stale figures", got, want)
+		}
 	}
 }

@@ -27,6 +27,7 @@ import (
 // commandFlags holds the command-line flags.
 type commandFlags struct {
 	failIfPerformanceTargetMissed bool
+	onlyTokens                    bool
 	outFile                       string
 	benchmarkCount                int
 	benchtime                     time.Duration
@@ -39,6 +40,7 @@ type commandFlags struct {
 func main() {
 	var o commandFlags
 	flag.BoolVar(&o.failIfPerformanceTargetMissed, "check", false, "exit with status 1 if a target is missed")
+	flag.BoolVar(&o.onlyTokens, "tokens", false, "measure only the requests with a token, and update that section")
 	flag.StringVar(&o.outFile, "out", "", "output file (default: BENCHMARKS-authz.md in the repository root)")
 	flag.IntVar(&o.benchmarkCount, "count", 6, "number of runs of each benchmark")
 	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "duration of each run")
@@ -81,14 +83,18 @@ func run(ctx context.Context, o *commandFlags) error {
 		return err
 	}
 	r.Machine.Commit = bench.DescribeCommit(ctx, library)
-	if err := measureSubcommands(ctx, o, r, library); err != nil {
-		return err
-	}
-	if err := measureEnvoy(ctx, o, r); err != nil {
-		return err
+	benchmarks := "Token"
+	if !o.onlyTokens {
+		benchmarks = "."
+		if err := measureSubcommands(ctx, o, r, library); err != nil {
+			return err
+		}
+		if err := measureEnvoy(ctx, o, r); err != nil {
+			return err
+		}
 	}
 	args := []string{"test", "-run", "^$", "-count", strconv.Itoa(o.benchmarkCount), "-benchtime", o.benchtime.String()}
-	if r.EngineBenchmarkOutput, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
+	if r.EngineBenchmarkOutput, err = goCommand(ctx, own, append(args, "-bench", benchmarks, ".")...); err != nil {
 		return err
 	}
 	if o.outFile == "" {
@@ -97,20 +103,35 @@ func run(ctx context.Context, o *commandFlags) error {
 	return writeReport(o, r)
 }
 
-func writeReport(o *commandFlags, r *authzbench.Report) error {
-	var text bytes.Buffer
+// formatReport returns the text of the report, and the targets that r has measured.
+func formatReport(o *commandFlags, r *authzbench.Report) (string, []authzbench.TargetResult, error) {
+	results, err := r.CheckTokenTargets()
+	if err != nil {
+		return "", nil, err
+	}
+	if o.onlyTokens {
+		earlier, err := os.ReadFile(o.outFile)
+		if err != nil {
+			return "", nil, err
+		}
+		text, err := r.ReplaceTokenSection(string(earlier))
+		return text, results, err
+	}
+	var text strings.Builder
 	if err := r.Write(&text); err != nil {
-		return err
+		return "", nil, err
 	}
-	if _, err := os.Stdout.Write(text.Bytes()); err != nil {
-		return err
-	}
-	err := os.WriteFile(o.outFile, text.Bytes(), 0o644)
+	others, err := r.CheckTargets()
+	return text.String(), append(results, others...), err
+}
+
+func writeReport(o *commandFlags, r *authzbench.Report) error {
+	text, results, err := formatReport(o, r)
 	if err != nil {
 		return err
 	}
-	results, err := r.CheckTargets()
-	if err != nil || !o.failIfPerformanceTargetMissed {
+	fmt.Print(text)
+	if err := os.WriteFile(o.outFile, []byte(text), 0o644); err != nil || !o.failIfPerformanceTargetMissed {
 		return err
 	}
 	var missed []error
