@@ -153,6 +153,7 @@ func (mt *meshTest) commandSteps() []step {
 		{"the guide to an account's waypoint keeps strangers out", mt.testAccountGuide},
 		{"the least-privilege guide closes a namespace", mt.testLeastPrivilegeGuide},
 		{"the upgrade guide replaces the image", mt.testUpgradeGuide},
+		{"the guides to gateways and escaped slashes lose no request", mt.testSettingsGuides},
 	}
 }
 

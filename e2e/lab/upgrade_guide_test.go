@@ -54,7 +54,11 @@ func (mt *meshTest) testUpgradeGuide(ctx context.Context, t *testing.T) {
 		u.follow(ctx, t, upgrade, version)
 		u.expectBuild(ctx, t, status, version)
 
-		u.follow(ctx, t, upgrade, installedVersion)
+		_, rollback, _ := strings.Cut(guide, "\n## Roll back\n")
+		out := u.follow(ctx, t, documentedLine(t, rollback, "waypoint switch "), "")
+		if strings.Contains(out, "watching the traffic of waypoint") {
+			t.Error("the rollback watched the traffic, want it to act at once")
+		}
 		u.expectBuild(ctx, t, status, installedVersion)
 	})
 
@@ -127,12 +131,13 @@ func (mt *meshTest) startUpgradeTest(ctx context.Context, t *testing.T, namespac
 }
 
 // follow runs a documented command in the test's namespace, with version as the
-// value of $VERSION. The command must succeed, and print each of texts.
-func (u *upgradeTest) follow(ctx context.Context, t *testing.T, command, version string, texts ...string) {
+// value of $VERSION. The command must succeed, and print each of texts. follow
+// returns its output.
+func (u *upgradeTest) follow(ctx context.Context, t *testing.T, command, version string, texts ...string) string {
 	t.Helper()
 	chart, err := filepath.Abs("../../charts/waypoint")
 	testutil.NoError(t, err)
-	u.run(ctx, t, strings.NewReplacer(
+	return u.run(ctx, t, strings.NewReplacer(
 		" shop", " "+u.namespace, "$VERSION", version, "helm ", u.helm+" ", "charts/waypoint", chart,
 	).Replace(command), "0", texts...)
 }
