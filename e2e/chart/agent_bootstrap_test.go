@@ -171,6 +171,7 @@ waypoints:
     drain: {exitOnZeroActiveConnections: true, minimumDrainSeconds: 7, terminationDrainSeconds: 11, terminationGracePeriodSeconds: 60}
     connections: {maxAge: 10m, maxStreams: 100000}
     trustedGateways: [cluster.local/ns/ingress/sa/gateway, "example.org/ns/edge/*"]
+    keepEscapedSlashes: [shop/gitlab, egress/registry.npmjs.org]
     resources: {limits: {cpu: 2500m}}
     logging: {json: true, component: "", agent: "all:debug"}
     podLabels: {team: mesh}
@@ -197,6 +198,7 @@ waypoints:
 			fmt.Sprintf("%t %s %s", b.Drain.ExitOnZero, b.Drain.Minimum, b.Drain.Termination), "true 7s 11s",
 		},
 		"connections": {fmt.Sprint(b.ConnectionLifetime), "{10m0s 20 100000}"},
+		"slashes":     {fmt.Sprint(b.KeepEscapedSlashes), "[shop/gitlab egress/registry.npmjs.org]"},
 		"gateways":    {fmt.Sprint(b.TrustedGateways), "[cluster.local/ns/ingress/sa/gateway example.org/ns/edge/*]"},
 		"threads":     {fmt.Sprint(b.Concurrency), "3"}, // the CPU limit, rounded up
 		"log": {

@@ -13,7 +13,8 @@ import (
 // description in prose. Each later section begins with a line "-- NAME" or
 // "-- NAME --", where NAME is one of:
 //
-//	mesh       MeshConfig as YAML
+//	mesh       MeshConfig as YAML; the waypoint takes its gateways and the Services
+//	           that keep escaped slashes from defaultConfig.proxyMetadata
 //	names      DNS records, one per line: a name and its addresses;
 //	           after the manifests, the records change at that point
 //	manifests  YAML objects in addition to testdata/base.yaml;

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -20,6 +21,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -33,6 +35,8 @@ var predictedPolicies = []struct{ allow, deny string }{
 	{allow: `{when: [{key: "request.auth.claims[groups]", values: [dev]}]}, {to: [{operation: {paths: ["/public/*"]}}]}`},
 	{deny: `{to: [{operation: {hosts: [admin.example]}}]}`},
 	{allow: `{from: [{source: {remoteIpBlocks: [203.0.113.0/24, 10.244.1.2]}}]}`},
+	{allow: `{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}`},
+	{allow: `{to: [{operation: {paths: ["/users/{*}", "/public/{*}"]}}]}`},
 	{allow: `{from: [{source: {notRemoteIpBlocks: [203.0.113.0/24, 10.244.1.2]}}]}`},
 	{allow: `{from: [{source: {namespaces: [default]}}]}`, deny: `{from: [{source: {remoteIpBlocks: [198.51.100.0/24, 10.244.1.2]}}]}`},
 }
@@ -62,13 +66,15 @@ func generatePath(random *rand.Rand) string {
 		path, path, path+"?q=1", path+"/", "/"+path, strings.ToUpper(path), path+".",
 		path+";v=1", path+";.css", "/;"+path, "/public/.."+path, "/public/..;"+path, "/public/..%2F"+path[1:],
 		"/public/%2e%2e"+path, "/x"+path[:last]+"%2F"+path[last+1:], strings.Replace(path, "/tokens", "%2Ftokens", 1),
-		strings.Replace(path, "a", "%61", 1), strings.Replace(path, "a", "%2561", 1))
+		strings.Replace(path, "a", "%61", 1), strings.Replace(path, "a", "%2561", 1),
+		"/users/team%2Fshop", "/users/team%2fshop;v=1", "/public/img%2Flogo.png")
 }
 
 // A predictionTest holds a mesh whose waypoint runs gowaypoint, and its manifests.
 type predictionTest struct {
 	*testing.T
 	binary, dir string
+	settings    map[string]string
 	cluster     *simulatedCluster
 	requests    []*predictedRequest
 	logLines    map[string][]byte // by request ID
@@ -80,11 +86,35 @@ type predictionTest struct {
 func TestCommandsPredictProxy(t *testing.T) {
 	t.Parallel()
 	binary := testutil.Must(proxyproc.WaypointBinary(t.Context(), t.TempDir()))
-	p := &predictionTest{T: t, binary: binary, dir: t.TempDir()}
+	for name, settings := range map[string]map[string]string{
+		"default": {},
+		"both settings": {
+			proxysetting.TrustedGateways:    "cluster.local/ns/default/sa/" + predictedGateway,
+			proxysetting.KeepEscapedSlashes: "default/service-1,default/service-2,default/service-3,default/service-4",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := &predictionTest{T: t, binary: binary, dir: t.TempDir(), settings: settings}
+			p.run()
+		})
+	}
+}
+
+// predictedGateway is the client that the list of gateways names.
+const predictedGateway = "sleep"
+
+func (p *predictionTest) run() {
+	t := p.T
 	base := readCorrectMeshes(t)["jwt"].parent
 	repository := append(base.manifests("manifests"), predictedManifests(base.value("jwks")))
+	proxyConfig := string(testutil.Must(json.Marshal(map[string]any{"proxyMetadata": p.settings})))
+	for i, text := range repository {
+		repository[i] = strings.Replace(text, "{sidecar.istio.io/proxyImage:", "{proxy.istio.io/config: '"+proxyConfig+"', sidecar.istio.io/proxyImage:", 1)
+	}
 	p.cluster = deploy(t, slices.Concat(repository, base.manifests("generated"))...)
-	p.sendRequests(Start(t, Options{Base: p.cluster.meshManifests()}), base.value("token"))
+	p.sendRequests(Start(t, Options{Base: p.cluster.meshManifests(), MeshConfig: "defaultConfig: " + proxyConfig}), base.value("token"))
+	p.checkSettingsMatter()
 
 	// The pods identify the clients in the log, and show that none is a gateway.
 	testutil.WriteFile(t, filepath.Join(p.dir, "cluster.yaml"), formatManifests(p.cluster.list()))
@@ -113,6 +143,24 @@ func TestCommandsPredictProxy(t *testing.T) {
 		t.Logf("%s with %s decided %d of %d requests", c.name, c.file, len(predictions), len(p.requests))
 		if 100*len(predictions) < c.decidedPercent*len(p.requests) {
 			t.Errorf("%s with %s decided too few requests, want at least %d%%", c.name, c.file, c.decidedPercent)
+		}
+	}
+}
+
+// checkSettingsMatter fails the test unless each setting, and nothing else, lets one of the
+// generated requests pass.
+func (p *predictionTest) checkSettingsMatter() {
+	for setting, needsSetting := range map[string]func(*predictedRequest) bool{
+		proxysetting.TrustedGateways: func(r *predictedRequest) bool {
+			return r.service == "service-7" && r.forwardedFor != "" && r.client.Name != "curl"
+		},
+		proxysetting.KeepEscapedSlashes: func(r *predictedRequest) bool {
+			return r.service == "service-2" && strings.HasPrefix(r.path, "/users/team")
+		},
+	} {
+		passes := slices.ContainsFunc(p.requests, func(r *predictedRequest) bool { return r.isAllowed && needsSetting(r) })
+		if isSet := p.settings[setting] != ""; passes != isSet {
+			p.Errorf("a request that needs %s passes: %t, want %t", setting, passes, isSet)
 		}
 	}
 }
@@ -323,13 +371,22 @@ func (p *predictionTest) middleware(file string) map[*predictedRequest]bool {
 			return claims, nil
 		},
 	}
+	for _, r := range p.requests {
+		isListed := p.settings[proxysetting.TrustedGateways] != "" && r.client.Namespace == "default" && r.client.Name == predictedGateway
+		if isListed {
+			options.TrustedProxies = []netip.Prefix{netip.MustParsePrefix(r.client.IP + "/32")}
+		}
+	}
+	listed := strings.Split(p.settings[proxysetting.KeepEscapedSlashes], ",")
 	handlers := map[string]http.Handler{}
 	for _, current = range p.requests {
 		if handlers[current.service] == nil {
 			chain, err := policyfile.Options{For: "Service/default/" + current.service, Log: options.Log}.Load(filepath.Join(p.dir, file))
 			testutil.NoError(p, err)
 			application := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
-			handlers[current.service] = options.Middleware(application, chain)
+			own := options
+			own.KeepEscapedSlashes = slices.Contains(listed, "default/"+current.service)
+			handlers[current.service] = own.Middleware(application, chain)
 		}
 		r := httptest.NewRequestWithContext(p.Context(), http.MethodGet, current.path, http.NoBody)
 		r.Host = current.host

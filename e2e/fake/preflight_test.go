@@ -35,6 +35,7 @@ var unpredictable = map[string]string{
 
 	"header-from-missing-claim":           "a token lacks a claim",
 	"hidden-dots-under-an-expression":     "a path has another reading",
+	"kept-escaped-slashes":                "a path has another reading",
 	"logged-path-is-the-tested-path":      "a caller sends x-envoy-original-path",
 	"lua-guard-error":                     "a script raises an error",
 	"one-segment-grant-and-escaped-slash": "a path has another reading",

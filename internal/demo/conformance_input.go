@@ -63,7 +63,12 @@ func clusterObjects(m *manifests.Mesh, jwks string) (all []object) {
 		all = append(all, object{"apiVersion": apiVersion, "kind": kind, "metadata": metadata, "spec": spec})
 	}
 	w := m.Waypoint
-	add("gateway.networking.k8s.io/v1", "Gateway", object{"namespace": w.Namespace, "name": w.Name}, object{
+	gateway := object{"namespace": w.Namespace, "name": w.Name}
+	if len(m.Settings) > 0 {
+		config, _ := json.Marshal(object{"proxyMetadata": m.Settings}) // strings cannot fail
+		gateway["annotations"] = object{"proxy.istio.io/config": string(config)}
+	}
+	add("gateway.networking.k8s.io/v1", "Gateway", gateway, object{
 		"gatewayClassName": "istio-waypoint",
 		"listeners": []object{{
 			"name":          "mesh",

@@ -78,9 +78,10 @@ func TestMetricsReferenceListsEveryMetric(t *testing.T) {
 // TestSettingsAreDocumented verifies that every GOWAYPOINT_* environment
 // variable appears in the documentation.
 func TestSettingsAreDocumented(t *testing.T) {
-	text, setting, found := readAllDocs(t), regexp.MustCompile(`gowaypointEnvPrefix \+ "(\w+)"`), 0
+	text, setting, found := readAllDocs(t), regexp.MustCompile(`(?:gowaypointEnvPrefix \+ "|"GOWAYPOINT_)(\w+)"`), 0
 	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/envvars.go")
 	testutil.NoError(t, err)
+	b = append(b, testutil.ReadFile(t, repoRoot+"internal/proxysetting/proxysetting.go")...)
 	for _, m := range setting.FindAllSubmatch(b, -1) {
 		if found++; !strings.Contains(text, "GOWAYPOINT_"+string(m[1])) {
 			t.Errorf("GOWAYPOINT_%s is not documented under docs/", m[1])

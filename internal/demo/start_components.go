@@ -4,10 +4,12 @@ import (
 	"context"
 	"crypto/x509"
 	"embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"net/url"
@@ -261,6 +263,9 @@ func (d *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",
 			old.Waypoint.Namespace, old.Waypoint.Name)
 	}
+	if old := d.mesh.Load(); old != nil && !maps.Equal(old.Settings, mesh.Settings) {
+		return errors.New("the waypoint reads its GOWAYPOINT_ settings only at startup; restart the demo")
+	}
 	resources, err := controlplane.Build(mesh, controlplane.Options{
 		AccessLogPath:      d.accessLogPath(),
 		TraceCollectorAddr: d.traceCollector.addr(),
@@ -305,6 +310,14 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			return err
 		}
 	}
+	proxyConfig, err := json.Marshal(object{
+		"discoveryAddress":         d.controlPlane.Addr(),
+		"terminationDrainDuration": "0.1s",
+		"proxyMetadata":            d.mesh.Load().Settings,
+	})
+	if err != nil {
+		return err
+	}
 	b, err := bootstrap.Load(bootstrap.Options{
 		Args: []string{
 			"proxy", "waypoint", "--domain", w.Namespace + ".svc." + manifests.TrustDomain, "--serviceCluster",
@@ -315,8 +328,7 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			"SERVICE_ACCOUNT=" + w.Name,
 			"TRUST_DOMAIN=" + manifests.TrustDomain, "CA_ADDR=" + d.controlPlane.Addr(),
 			"ISTIO_META_CLUSTER_ID=Kubernetes",
-			fmt.Sprintf("PROXY_CONFIG={\"discoveryAddress\":%q,\"terminationDrainDuration\":\"0.1s\"}",
-				d.controlPlane.Addr()),
+			"PROXY_CONFIG=" + string(proxyConfig),
 		},
 		RootDir:        d.podRootDir,
 		Version:        d.opts.Version,
@@ -348,6 +360,9 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 		Drain:       waypoint.DrainOptions{GracePeriod: b.Drain.Termination},
 		Compressors: brotli.CompressorsByConfigType(),
 		Extensions:  d.opts.Extensions,
+
+		TrustedGateways:    b.TrustedGateways,
+		KeepEscapedSlashes: b.KeepEscapedSlashes,
 	})
 	if err != nil {
 		return err

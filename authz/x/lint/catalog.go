@@ -67,6 +67,19 @@ func AllRuleDefinitions() []RuleDefinition {
 		{findingid.IPAtWaypoint, Warning, "a rule matches on the client's IP address, which an Envoy waypoint cannot see with an older istiod"},
 		{findingid.ForwardedAddress, Warning, "on Envoy, remoteIpBlocks trusts X-Forwarded-For, which clients can forge"},
 
+		{
+			findingid.UntrustedCaller, Warning,
+			"a policy on remote addresses names a caller whose X-Forwarded-For gowaypoint does not trust",
+		},
+		{
+			findingid.EscapedSlashBackend, Warning,
+			"a Service is listed in GOWAYPOINT_KEEP_ESCAPED_SLASHES, but one of its routes leads to a Service that is not",
+		},
+		{
+			findingid.WaypointSetting, Warning,
+			"GOWAYPOINT_TRUSTED_GATEWAYS or GOWAYPOINT_KEEP_ESCAPED_SLASHES has an invalid entry",
+		},
+
 		{findingid.RequestPrincipalForm, Error, "a request principal does not have the form ISSUER/SUBJECT"},
 		{findingid.JWTWithoutAuthentication, Warning, "a rule depends on a JWT, but no RequestAuthentication applies to the target"},
 		{findingid.JWTOptional, Warning, "a RequestAuthentication validates tokens, but nothing requires one, so requests without a token are allowed"},

@@ -6,13 +6,19 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 )
 
-// Runtime is like [Set.WaypointRuntime] for the proxy that c belongs to.
-func (c *FilterChain) Runtime() *query.Waypoint {
+// ChainRuntime is like [Set.WaypointRuntimeFor] for the proxy that c belongs to.
+func (s *Set) ChainRuntime(c *FilterChain) *query.Waypoint {
 	w := &query.Waypoint{Rewrite: c.prefixRewrite}
+	applySettings(w, c.variables, s.trustDomainsOfDump())
+	w.Called = c.calledService(w.KeepEscapedSlashes)
+	w.ServesPod = strings.HasPrefix(c.Name, "direct-")
 	// Sidecars and gateways run Envoy.
 	mayBeWaypoint := c.ListenerName == "" || c.ListenerName == "main_internal" || strings.HasPrefix(c.Name, "inbound-vip|")
 	switch {
@@ -22,6 +28,26 @@ func (c *FilterChain) Runtime() *query.Waypoint {
 		w.Implementation = query.Envoy
 	}
 	return w
+}
+
+// trustDomainsOfDump returns the trust domains that a dump's HBONE port accepts.
+func (s *Set) trustDomainsOfDump() []string {
+	for i := range s.FilterChains {
+		if domains := s.FilterChains[i].TrustDomains; domains != nil {
+			return domains
+		}
+	}
+	return s.acceptedTrustDomains()
+}
+
+// calledService returns the Service that c serves. The name of a chain lacks the namespace
+// of a ServiceEntry, so that is taken from listed.
+func (c *FilterChain) calledService(listed []proxysetting.Service) []proxysetting.Service {
+	host := istioname.ClusterHost(c.Name)
+	if name, namespace, ok := mesh.SplitServiceHost(host); ok {
+		return []proxysetting.Service{{Namespace: namespace, Name: name}}
+	}
+	return slices.DeleteFunc(slices.Clone(listed), func(s proxysetting.Service) bool { return s.Name != host })
 }
 
 // A chainRoute is a route of a dump that matches requests by their path alone.

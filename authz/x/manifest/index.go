@@ -170,6 +170,12 @@ func (s *Set) Defines(o istio.Object) bool {
 	return s.Service(o) != nil || (o.Kind == "Gateway" && s.GatewayByName(o.Namespace, o.Name) != nil)
 }
 
+// LocationOf returns where the input defines a Gateway or a route.
+func (s *Set) LocationOf(o istio.Object) SourceLocation {
+	o.Group = ""
+	return s.resources.locations[o]
+}
+
 // Policy returns the named AuthorizationPolicy, or nil if it is not in the
 // input.
 func (s *Set) Policy(namespace, name string) *Policy {

@@ -202,7 +202,7 @@ func (s *Set) WaypointRuntime(waypoint istio.Object) query.Waypoint {
 
 	implementation, settings, err := s.readWaypointPods(key)
 	w := query.Waypoint{Implementation: implementation}
-	w.TrustedGateways, _ = proxysetting.ParseGateways(settings[proxysetting.TrustedGateways])
+	applySettings(&w, settings, s.acceptedTrustDomains())
 	if err != nil {
 		w.StepToShow = err.Error()
 	}

@@ -172,7 +172,7 @@ func (f *pathFinder) addSequence(w ProxySequence) {
 		p := &w.Proxies[i]
 		g.addProxyUnknowns(i, p)
 		if p.Enforcer == istio.ByWaypoint {
-			p.runtime = new(f.manifests.WaypointRuntime(p.GatewayOrWorkload))
+			p.runtime = f.runtimeOf(p)
 			if own := len(p.PrecedingRules); own < len(f.rules) {
 				p.runtime.Rewrite = f.rules[own].PrefixRewrite
 			}

@@ -7,6 +7,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 )
 
 // gowaypoint is stricter than Envoy. So a waypoint's implementation is a fact like a port,
@@ -82,6 +83,7 @@ const maxExplainedClauses = 1000
 // ExplainDenial returns the reason why the policies of r deny its request.
 func (r *ProxyResult) ExplainDenial() string {
 	why := r.Rules.AuthzFilterChain[r.Verdict.Stage].Enforced.Why(r.Request, maxExplainedClauses)
+	why.Decision.Reading = r.Verdict.Reading // only the whole chain knows the remedies
 	return reasontext.ExplainWithValues(why)
 }
 
@@ -102,4 +104,20 @@ func (r *Resolution) GowaypointWarning() string {
 		}
 	}
 	return "gowaypoint decides this request differently than Envoy"
+}
+
+// runtimeOf returns what decides at the waypoint p besides its policies, and notes the
+// settings that have no effect there.
+func (f *pathFinder) runtimeOf(p *Proxy) *query.Waypoint {
+	w := f.manifests.WaypointRuntimeFor(p.GatewayOrWorkload, p.Target.Objects...)
+	isForAnyService := f.foundPaths.Destination.Kind == "Gateway"
+	w.ServesPod = len(w.Called) == 0 && !isForAnyService
+	name := p.GatewayOrWorkload.Namespace + "/" + p.GatewayOrWorkload.Name
+	for _, mistake := range w.Mistakes {
+		f.addNote("at waypoint %s, %s", name, mistake)
+	}
+	if len(w.Called) == 0 && isForAnyService && len(w.KeepEscapedSlashes) > 0 {
+		f.addNote("%s of waypoint %s applies only if the destination is a Service", proxysetting.KeepEscapedSlashes, name)
+	}
+	return &w
 }

@@ -55,19 +55,26 @@ func policyPath(path string) string {
 	return strings.Join(segments, "/")
 }
 
-// rulePaths returns the paths that a rule needs to allow path, starting with its
+// An ambiguousPath is a path that a backend may read in other ways.
+type ambiguousPath struct {
+	path         string
+	keepsSlashes bool // see [authz.Request].KeepEscapedSlashes
+}
+
+// rulePaths returns the paths that a rule needs to allow the path of k, starting with its
 // policyPath. It returns nil if no rule should allow it.
-func (pg *PolicyGenerator) rulePaths(path string) []string {
+func (pg *PolicyGenerator) rulePaths(k requestKey) []string {
+	path := ambiguousPath{k.path, pg.keepsSlashes(k)}
 	if paths, ok := pg.ambiguousPaths[path]; ok {
 		return paths
 	}
-	readings, ok := pathnorm.Readings(path)
+	readings, ok := pathnorm.Readings(k.path)
 	if ok && len(readings) == 0 {
-		return []string{policyPath(path)}
+		return []string{policyPath(k.path)}
 	}
 	paths := pathsForReadings(path, readings)
 	if pg.ambiguousPaths == nil {
-		pg.ambiguousPaths = map[string][]string{}
+		pg.ambiguousPaths = map[ambiguousPath][]string{}
 	}
 	if len(pg.ambiguousPaths) < maxRequestKeys {
 		pg.ambiguousPaths[path] = paths
@@ -75,13 +82,27 @@ func (pg *PolicyGenerator) rulePaths(path string) []string {
 	return paths
 }
 
+// keepsSlashes reports whether k has an escaped slash, and its waypoint lists its Service
+// for those.
+func (pg *PolicyGenerator) keepsSlashes(k requestKey) bool {
+	if pg.Mesh == nil || k.destination.usesSelector || !pathnorm.HasEscapedSlash(k.path) {
+		return false
+	}
+	s := pg.Mesh.Service(k.destination.Object)
+	if s == nil || s.Waypoint == nil {
+		return false
+	}
+	waypoint := pg.Mesh.WaypointRuntimeFor(*s.Waypoint, s.Object)
+	return waypoint.KeepsEscapedSlashes("")
+}
+
 // pathsForReadings is like rulePaths for a path that a backend may read in other ways.
-func pathsForReadings(path string, readings []pathnorm.Reading) []string {
+func pathsForReadings(path ambiguousPath, readings []pathnorm.Reading) []string {
 	admit := func(paths []string) bool {
 		chain, err := compileOperations([]PolicyRuleOperation{{Paths: paths}})
 		return err == nil && admitsRequest(chain, "GET", path)
 	}
-	paths := []string{policyPath(path)}
+	paths := []string{policyPath(path.path)}
 	if admit(paths) {
 		return paths
 	}
@@ -107,7 +128,7 @@ func pathsForReadings(path string, readings []pathnorm.Reading) []string {
 func (pg *PolicyGenerator) withRulePaths(counts map[requestKey]int) map[requestKey]int {
 	out := make(map[requestKey]int, len(counts))
 	for k, n := range counts {
-		for _, path := range pg.rulePaths(k.path) {
+		for _, path := range pg.rulePaths(k) {
 			k.path = path
 			out[k] += n
 			n = 0
@@ -142,12 +163,13 @@ func compileOperations(operations []PolicyRuleOperation) (authz.Chain, error) {
 
 // admitsRequest reports whether gowaypoint allows a request under chain. path is that
 // of a requestKey.
-func admitsRequest(chain authz.Chain, method, path string) bool {
+func admitsRequest(chain authz.Chain, method string, path ambiguousPath) bool {
 	return chain.Decide(&authz.Request{
-		HTTP:          true,
-		Method:        method,
-		Path:          strings.ReplaceAll(path, segmentWildcard, "any0value"),
-		CheckReadings: true,
+		HTTP:               true,
+		Method:             method,
+		Path:               strings.ReplaceAll(path.path, segmentWildcard, "any0value"),
+		CheckReadings:      true,
+		KeepEscapedSlashes: path.keepsSlashes,
 	}).Allowed
 }
 
@@ -188,7 +210,7 @@ func (pg *PolicyGenerator) findDeniedRequests(policies []GeneratedPolicy) error 
 			}
 			chains[rule] = chain
 		}
-		if !admitsRequest(chains[rule], k.method, k.path) {
+		if !admitsRequest(chains[rule], k.method, ambiguousPath{k.path, pg.keepsSlashes(k)}) {
 			request := ObservedRequest{Client: k.client, Method: k.method, Path: k.path}
 			pg.describeLeftOut(k.destination, request, reasonAmbiguousPath)
 		}

@@ -27,6 +27,7 @@ const (
 	fieldPort
 	fieldSNI
 	fieldUserAgent
+	fieldForwardedFor
 	fieldCluster
 	fieldStatus
 	fieldGRPCStatus
@@ -36,7 +37,7 @@ const (
 
 // isOptional reports whether a format can still be read if f is ignored.
 func (f logField) isOptional() bool {
-	return f == fieldOther || f == fieldGRPCStatus || f == fieldUpstreamHost
+	return f == fieldOther || f == fieldForwardedFor || f == fieldGRPCStatus || f == fieldUpstreamHost
 }
 
 // IstioFormat is Istio's default text access log format (EnvoyTextLogFormat in
@@ -103,6 +104,9 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			name = "REQ"
 		}
 		field := fieldForOperator(name, argument)
+		if field == fieldForwardedFor && limit > 0 {
+			field = fieldOther // the last address may be cut off
+		}
 		if literal == "" && len(f.fields) > 0 {
 			switch before := &f.fields[len(f.fields)-1]; {
 			case field == fieldPath: // it is delimited by its leading slash
@@ -114,8 +118,8 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			}
 			f.needsRegexpParsing = true
 		}
-		if name == "REQ" && (argument == "user-agent" ||
-			(f.untrustedField < 0 && field == fieldOther && !strings.HasPrefix(argument, ":"))) {
+		isOtherHeader := (field == fieldOther || field == fieldForwardedFor) && !strings.HasPrefix(argument, ":")
+		if name == "REQ" && (argument == "user-agent" || (f.untrustedField < 0 && isOtherHeader)) {
 			f.untrustedField = len(f.fields)
 		}
 		form := fieldValueRegexp(field, name)
@@ -149,6 +153,8 @@ func fieldForOperator(name, argument string) logField {
 			return fieldHost
 		case header == "user-agent":
 			return fieldUserAgent
+		case argument == "x-forwarded-for":
+			return fieldForwardedFor
 		}
 	case "CEL":
 		return map[string]logField{

@@ -37,7 +37,7 @@ func fieldValueRegexp(field logField, name string) string {
 		return `HTTP/[0-9.]+|-`
 	case fieldDirectRemoteAddr, fieldRemoteAddr, fieldLocalAddr, fieldCluster, fieldResponseCodeDetails,
 		fieldGRPCStatus, fieldUpstreamHost:
-	case fieldUserAgent, fieldOther:
+	case fieldUserAgent, fieldForwardedFor, fieldOther:
 		if multiWordLogOperatorRegexp().MatchString(name) {
 			return nonGreedyAnyTextRegexp
 		}

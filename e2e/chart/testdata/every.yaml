@@ -56,6 +56,7 @@ defaults:
   drain: {terminationDrainSeconds: 7, exitOnZeroActiveConnections: true, minimumDrainSeconds: 6, terminationGracePeriodSeconds: 40}
   connections: {maxAge: 10m, maxStreams: 500, jitterPercent: 10}
   trustedGateways: [cluster.local/ns/istio-ingress/sa/*]
+  keepEscapedSlashes: [shop/gitlab]
   hpa:
     enabled: true
     minReplicas: 3

@@ -43,6 +43,10 @@ func TestSuggestWritesRulesForOddPaths(t *testing.T) {
 			"many escaped slashes", mesh, logOfPaths(repeatedNames("/projects/team%2FNAME/issues")...), "", exitOK,
 			rule(`"/projects/{*}/issues"`, `"/projects/{*}/{*}/issues"`),
 		},
+		{
+			"kept escaped slashes", meshWithWaypoint(waypointWithSetting(gowaypointImage, "GOWAYPOINT_KEEP_ESCAPED_SLASHES", "shop/cart")),
+			logOfPaths(repeatedNames("/projects/team%2FNAME/issues")...), "", exitOK, rule(`"/projects/{*}/issues"`),
+		},
 		{"another spelling of another client's path", mesh, logOfPaths("/users/7", "/users/Admin") + fromBatch, "", exitOK, "- /users/Admin"},
 		{"a hidden dot segment", mesh, logOfPaths("/a", "/public/..%2Fadmin"), "", exitError, "(GET /public/..%2Fadmin from"},
 		{

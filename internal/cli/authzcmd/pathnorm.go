@@ -22,6 +22,7 @@ func (ch *checker) warnAboutDeniedReading(out *checkResult, request authz.Reques
 	if !asSent.Allowed || d.Reading == nil {
 		return
 	}
+	ch.request.LimitRemedies(d.Reading)
 	match := "which no ALLOW policy matches"
 	if d == v.Custom {
 		match = "which matches " + ac.newPolicyRef(d.Policy, d.Source, "CUSTOM").String()

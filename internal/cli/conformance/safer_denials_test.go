@@ -23,6 +23,17 @@ spec:
     route: [{destination: {host: cart}}]
 `
 
+const bothSettings = `
+---
+apiVersion: networking.istio.io/v1beta1
+kind: ProxyConfig
+metadata: {name: settings, namespace: shop}
+spec:
+  environmentVariables:
+    GOWAYPOINT_KEEP_ESCAPED_SLASHES: shop/cart
+    GOWAYPOINT_TRUSTED_GATEWAYS: cluster.local/ns/web/sa/web
+`
+
 // TestSaferDenialIsAccepted covers requests that Envoy allows and gowaypoint may deny.
 func TestSaferDenialIsAccepted(t *testing.T) {
 	const (
@@ -32,7 +43,7 @@ func TestSaferDenialIsAccepted(t *testing.T) {
 		noApp  = `action: DENY, rules: [{to: [{operation: {paths: [/app/*]}}]}]`
 	)
 	for _, c := range []struct {
-		policy, routes, path string
+		policy, others, path string
 		want                 Outcome
 	}{
 		{grants, "", "/admin;.css", OutcomeAsExpected},
@@ -40,17 +51,21 @@ func TestSaferDenialIsAccepted(t *testing.T) {
 		{grants, "", "/users/7", OutcomeMismatch},
 		{office, "", "/", OutcomeAsExpected},
 		{pods, "", "/", OutcomeMismatch},
+		{grants, bothSettings, "/users/7%2Ftokens", OutcomeMismatch},
+		{grants, bothSettings, "/admin;.css", OutcomeAsExpected},
+		{office, bothSettings, "/", OutcomeMismatch},
 		{noApp, rewriteOfApp, "/appx", OutcomeAsExpected},
 		{noApp, rewriteOfApp, "/app", OutcomeMismatch},
 		{noApp, "", "/appx", OutcomeMismatch},
 	} {
-		file := manifest.SourceFile{Name: "mesh.yaml", Data: []byte(withPolicy(c.policy) + c.routes)}
+		file := manifest.SourceFile{Name: "mesh.yaml", Data: []byte(withPolicy(c.policy) + c.others)}
 		set := testutil.Must(manifest.Read([]manifest.SourceFile{file}, manifest.Options{}))
 		target := testutil.Must(set.ResolveTarget(manifest.TargetOptions{TargetName: "Service/shop/cart"}))
 		planner := &serviceRequestPlanner{
 			manifests:     set,
 			opts:          &Options{},
 			service:       target.Object,
+			waypoint:      set.WaypointRuntimeFor(target.Gateway, target.Object),
 			normalization: pathnorm.Base,
 			policies:      set.PoliciesFor(&target.Target),
 		}

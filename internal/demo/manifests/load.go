@@ -197,6 +197,9 @@ func (r *meshReader) load(files []File) (*Mesh, error) {
 	if err := r.resolveReferences(); err != nil {
 		return nil, err
 	}
+	if err := r.readSettings(sources); err != nil {
+		return nil, err
+	}
 	r.mesh.Warnings = r.warnings.lines()
 	return &r.mesh, nil
 }
@@ -268,6 +271,7 @@ func (r *meshReader) parsersByResourceKind() map[string]func(*manifestDocument) 
 		"GRPCRoute." + gatewayAPIGroup:            r.readGRPCRoute,
 		"VirtualService.networking.istio.io":      r.readVirtualService,
 		"DestinationRule.networking.istio.io":     r.readDestinationRule,
+		"ProxyConfig.networking.istio.io":         r.readProxyConfig,
 		"EnvoyFilter.networking.istio.io":         r.readEnvoyFilter,
 		"WasmPlugin.extensions.istio.io":          r.readWasmPlugin,
 		"TrafficExtension.extensions.istio.io":    r.readTrafficExtension,

@@ -28,6 +28,8 @@ var WaypointIP = netip.MustParseAddr("10.245.0.1")
 // after [Load] returns.
 type Mesh struct {
 	Waypoint Waypoint
+	// Settings holds those of the waypoint's variables that affect decisions, by name.
+	Settings map[string]string
 	// Services are the Services that use the waypoint, sorted by namespace and
 	// name.
 	Services []*Service
