@@ -161,7 +161,8 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 		},
 		{name: "a server in an unreadable namespace", objects: custom("far"), want: Effects{NotChecked: []string{"whether Service auth/authz admits"}}},
 	} {
-		sn := twoWaypoints(t, []string{c.objects}, edit{firstGateway, c.gateway.patch}, edit{secondGateway, c.second.patch})
+		sn := twoWaypoints(t, []string{c.objects},
+			edit{firstGateway, c.gateway.patch}, edit{secondGateway, c.second.patch})
 		sn.istio.MeshConfigMap = []byte(`{"data":{"mesh":"extensionProviders: [` +
 			`{name: near, envoyExtAuthzHttp: {service: authz.shop.svc.cluster.local, port: 80}},` +
 			`{name: far, envoyExtAuthzHttp: {service: authz.auth.svc.cluster.local, port: 80}}]"}}`)

@@ -101,7 +101,9 @@ func showsStricterRules(counters *admin.TopResponse) bool {
 
 // include reports whether the old pods lacked one of the entries that c needs.
 func (old *oldDenials) include(c *diagnosis.LiftableCount) bool {
-	return slices.ContainsFunc(missingEntries(c), func(e missingEntry) bool { return old.entries[e] || old.needed[e.setting] })
+	return slices.ContainsFunc(missingEntries(c), func(e missingEntry) bool {
+		return old.entries[e] || old.needed[e.setting]
+	})
 }
 
 // mayRise reports whether the new pods may have a rule that the old ones lacked, and that
