@@ -196,7 +196,7 @@ func (p *predictionTest) sendRequests(m *Mesh, token string) {
 			service:      fmt.Sprint("service-", i%len(predictedPolicies)),
 			host:         pick(random, "shop.example", "admin.example", "ADMIN.example", "admin.example:80", "admin.example."),
 			path:         generatePath(random),
-			forwardedFor: pick(random, "", "", "203.0.113.7", "198.51.100.1", "203.0.113.7,192.0.2.9"),
+			forwardedFor: pick(random, "", "", "203.0.113.7", "203.0.113.7", "198.51.100.1", "203.0.113.7,192.0.2.9"),
 			client:       m.ClientPod(from),
 			token:        pick(random, "", token),
 		}
