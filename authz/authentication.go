@@ -88,7 +88,7 @@ func (s *PolicySet) authenticate(r *Request, result *setup.Authentication) {
 	}
 	mesh := s.config().Mesh
 	mesh.Authenticate(t, result)
-	setup.AddAuthentication(r, mesh, result)
+	setup.AddAuthentication(&r.authentications, mesh, result)
 }
 
 // tokenIn returns the token in m, or nil if there is none.

@@ -276,7 +276,9 @@ func TestLogHasNoCredentialOfKeyURL(t *testing.T) {
 	const rule = `{issuer: "https://login.example", jwksUri: "https://HIDDEN:HIDDEN@login.example/keys?key=HIDDEN"}`
 	for name, prepare := range map[string]func(*issuerSimulation){
 		"status": func(s *issuerSimulation) {
-			s.respond(func(w http.ResponseWriter, r *http.Request) { http.Error(w, r.URL.String(), http.StatusForbidden) })
+			s.respond(func(w http.ResponseWriter, r *http.Request) {
+				http.Error(w, r.URL.String(), http.StatusForbidden)
+			})
 		},
 		"timeout": (*issuerSimulation).hang,
 		"invalid redirect": func(s *issuerSimulation) {

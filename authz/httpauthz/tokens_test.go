@@ -46,7 +46,9 @@ func requestWithToken(target, token string) *http.Request {
 }
 
 // serveWith returns the response to r, and the request that the handler got, if any.
-func serveWith(o httpauthz.Options, chain authz.Chain, r *http.Request) (w *httptest.ResponseRecorder, served *http.Request) {
+func serveWith(
+	o httpauthz.Options, chain authz.Chain, r *http.Request,
+) (w *httptest.ResponseRecorder, served *http.Request) {
 	if o.Log == nil {
 		o.Log = quietLoader.Log
 	}

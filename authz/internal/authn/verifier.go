@@ -63,10 +63,8 @@ func (v *Verifier) Rules() *Rules { return v.rules }
 // Without a filter at the waypoint, the claims are unknown to its policies. Without one
 // at the pod, its policies see the waypoint's, as they see the client's identity.
 func (v *Verifier) Verify(ctx context.Context, r *authz.Request) *setup.Authentication {
-	c := &call{
-		Request: NewRequest(&setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers}, v.rules.ClaimHeaders),
-		ctx:     ctx,
-	}
+	sent := setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers}
+	c := &call{Request: NewRequest(&sent, v.rules.ClaimHeaders), ctx: ctx}
 	c.View.ClaimsUnknown = true
 	a := &c.result
 	passed := c.run(v.atWaypoint, r)

@@ -122,7 +122,8 @@ func TestUnsupportedKeysAreSkipped(t *testing.T) {
 // encoded as a JSON string.
 func certificateJSON(t *testing.T, alg string) string {
 	t.Helper()
-	text, err := json.Marshal(string(testpki.SelfSignedWithKey(x509.Certificate{}, testissuer.Shared()[alg].(crypto.Signer)).PEM()))
+	key := testissuer.Shared()[alg].(crypto.Signer)
+	text, err := json.Marshal(string(testpki.SelfSignedWithKey(x509.Certificate{}, key).PEM()))
 	testutil.NoError(t, err)
 	return string(text)
 }

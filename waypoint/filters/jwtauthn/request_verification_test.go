@@ -190,7 +190,8 @@ func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 		{either, jwtverify.StatusTokenMissing, jwtverify.StatusExpired, jwtverify.StatusExpired},
 		{either, jwtverify.StatusUnknownIssuer, jwtverify.StatusTokenMissing, jwtverify.StatusUnknownIssuer},
 		{either, jwtverify.StatusTokenMissing, jwtverify.StatusUnknownIssuer, jwtverify.StatusUnknownIssuer},
-		{either, jwtverify.StatusExpired, jwtverify.StatusBadFormat, jwtverify.StatusBadFormat}, {either, jwtverify.StatusValid, jwtverify.StatusExpired, jwtverify.StatusValid},
+		{either, jwtverify.StatusExpired, jwtverify.StatusBadFormat, jwtverify.StatusBadFormat},
+		{either, jwtverify.StatusValid, jwtverify.StatusExpired, jwtverify.StatusValid},
 		// The last token is checked first, so its error is reported.
 		{whatever, jwtverify.StatusExpired, jwtverify.StatusBadFormat, jwtverify.StatusBadFormat},
 		{whatever, jwtverify.StatusBadFormat, jwtverify.StatusExpired, jwtverify.StatusExpired},
