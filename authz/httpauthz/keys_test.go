@@ -142,11 +142,17 @@ func (f roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { retu
 
 func TestKnownKeysLastSevenDays(t *testing.T) {
 	simulateIssuer(t, remoteRule, func(t *testing.T, s *issuerSimulation) {
+		var isDown atomic.Bool
+		network := s.options.HTTPClient.Transport
+		s.options.HTTPClient.Transport = roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			if isDown.Load() {
+				return nil, errors.New("refused")
+			}
+			return network.RoundTrip(r)
+		})
 		token := s.token("HS256")
 		s.check(token, 200, 0)
-		s.options.HTTPClient.Transport = roundTripFunc(func(*http.Request) (*http.Response, error) {
-			return nil, errors.New("refused")
-		})
+		isDown.Store(true)
 		time.Sleep(7*day - time.Second)
 		s.check(token, 200, 0)
 		time.Sleep(time.Second)
