@@ -49,6 +49,20 @@ const workloads = `
     spec: {containers: [{name: app, image: app, ports: [{containerPort: 80}]}]}}}}
 `
 
+// workloadsWithSettings returns workloads with a waypoint that trusts the client admin as a
+// gateway, and keeps escaped slashes for the given Services.
+func workloadsWithSettings(keepingSlashes []string) string {
+	settings := fmt.Sprintf(`{proxyMetadata: {GOWAYPOINT_TRUSTED_GATEWAYS: cluster.local/ns/default/sa/admin, `+
+		`GOWAYPOINT_KEEP_ESCAPED_SLASHES: %q}}`, strings.Join(keepingSlashes, ","))
+	return strings.Replace(workloads, "{name: waypoint}", "{name: waypoint, annotations: {proxy.istio.io/config: '"+settings+"'}}", 1)
+}
+
+// clientAddresses are in the same range as those of the demo's clients.
+var clientAddresses = map[string]netip.Addr{
+	"curl":  netip.MustParseAddr("10.244.0.2"),
+	"admin": netip.MustParseAddr("10.244.0.3"),
+}
+
 var (
 	plainPaths = []string{
 		"/", "/api", "/api/", "/api/orders/1", "/api/admin", "/api/logo.css", "/admin", "/admin/", "/admin/orders/1", "/orders/1",
@@ -58,6 +72,8 @@ var (
 		"/api/orders/..%2Fadmin", "/api/orders/1%2F2", "/api/orders/..;/admin", "/api/./admin", "/api/%61dmin", "/api%2Fadmin",
 		"/admin/../api/orders/1", "/admin/%2e%2e/", "/admin//", "/api/orders/%252e%252e/admin", "/api/orders/1/../../../admin",
 	}
+	// escapedNames have a slash inside a segment. They are ordinary for a Service that keeps it.
+	escapedNames = []string{"/api/orders/team%2Fshop", "/api/orders/a%2fb%2fc", "/orders/1%2F2", "/api/a%2Fb.css", "/api/admin%2F"}
 	// strippedPrefixes are removed in front of the middleware.
 	strippedPrefixes = []string{"", "/api", "/api/", "/admin"}
 )
@@ -124,7 +140,7 @@ func randomCall(r *rand.Rand) call {
 	c := call{
 		client: pick(r, "curl", "admin"),
 		method: http.MethodGet,
-		path:   pick(r, pick(r, plainPaths, oddPaths)...),
+		path:   pick(r, pick(r, plainPaths, plainPaths, oddPaths, oddPaths, escapedNames)...),
 		header: http.Header{},
 	}
 	if r.IntN(3) == 0 {
@@ -177,7 +193,7 @@ func (c *call) inServer(o httpauthz.Options, chain authz.Chain, service, strippe
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: %s\r\n\r\n", c.method, c.path, service)
 	r := testutil.Must(http.ReadRequest(bufio.NewReader(strings.NewReader(head))))
 	r.Header = c.header.Clone()
-	r.RemoteAddr = "10.244.0.2:1234" // like the demo's clients
+	r.RemoteAddr = netip.AddrPortFrom(clientAddresses[c.client], 1234).String()
 	if c.claims != "" {
 		r.Header.Set("Authorization", "Bearer eyJ9."+base64.RawURLEncoding.EncodeToString([]byte(c.claims))+".signature")
 	}
@@ -207,21 +223,28 @@ func verifyToken(r *http.Request) (claims map[string]any, err error) {
 // request to a server that has all options, so that denying everything cannot pass.
 func TestMiddlewareAllowsNothingThatProxyDenies(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
-	var services []string
+	var services, keepingSlashes []string
 	for i := range serviceCount {
 		services = append(services, randomService(r, fmt.Sprint("s", i)))
+		if r.IntN(2) == 0 {
+			keepingSlashes = append(keepingSlashes, fmt.Sprint("default/s", i))
+		}
 	}
 	backend := httptest.NewServer(http.HandlerFunc(application))
 	defer backend.Close()
-	demo := demorun.Start(t, workloads+strings.Join(services, ""), map[string]string{"s0": backend.Listener.Addr().String()})
+	demo := demorun.Start(t, workloadsWithSettings(keepingSlashes)+strings.Join(services, ""), map[string]string{"s0": backend.Listener.Addr().String()})
 	defer demo.Stop()
 
 	statuses := map[int]int{}
+	servedNames := 0
 	for i, manifests := range services {
 		service := fmt.Sprint("s", i)
 		chain, err := policyfile.Options{Log: slog.New(slog.DiscardHandler)}.Parse(manifests)
 		testutil.NoError(t, err)
-		complete := httpauthz.Options{TrustedProxies: []netip.Prefix{}}
+		complete := httpauthz.Options{
+			TrustedProxies:     []netip.Prefix{netip.PrefixFrom(clientAddresses["admin"], 32)},
+			KeepEscapedSlashes: slices.Contains(keepingSlashes, "default/"+service),
+		}
 		if strings.Contains(manifests, "RequestAuthentication") {
 			complete.Claims = verifyToken
 		}
@@ -229,10 +252,16 @@ func TestMiddlewareAllowsNothingThatProxyDenies(t *testing.T) {
 			c := randomCall(r)
 			want := c.atProxy(t, demo, service)
 			statuses[want.status]++
+			isKeptName := complete.KeepEscapedSlashes && slices.Contains(escapedNames, c.path)
+			if isKeptName && want.status == http.StatusOK {
+				servedNames++
+			}
+			// The proxy takes the gateway's own address if it forwards none that is valid.
+			hasAddress := c.client != "admin" || c.header.Get("X-Forwarded-For") != "unknown"
 			for _, prefix := range strippedPrefixes {
 				// The proxy does not look at the token of a preflight request.
-				isPlainGet := slices.Contains(plainPaths, c.path) && c.method == http.MethodGet
-				isOrdinary := isPlainGet && strings.HasPrefix(c.path, prefix)
+				isPlainGet := (slices.Contains(plainPaths, c.path) || isKeptName) && c.method == http.MethodGet
+				isOrdinary := isPlainGet && hasAddress && strings.HasPrefix(c.path, prefix)
 				got := c.inServer(complete, chain, service, prefix)
 				if got != want && (got.status == http.StatusOK || isOrdinary) {
 					t.Errorf("%s, %+v behind StripPrefix(%q): got %+v, but the proxy gives %+v",
@@ -248,6 +277,9 @@ func TestMiddlewareAllowsNothingThatProxyDenies(t *testing.T) {
 		if t.Failed() {
 			t.Fatalf("the Service is:\n%s", manifests)
 		}
+	}
+	if servedNames < serviceCount {
+		t.Errorf("%d paths with a kept slash were served, want at least %d", servedNames, serviceCount)
 	}
 	t.Log("responses of the proxy by status:", statuses)
 	for _, status := range []int{http.StatusOK, http.StatusUnauthorized, http.StatusForbidden} {

@@ -107,9 +107,12 @@ func randomToken(t *testing.T, r *rand.Rand, issuer string) string {
 	alg := pick(r, algorithmsByIssuer[issuer]...)
 	keys := testissuer.Shared()
 	token := keys.Sign(t, alg, payload)
+	if r.IntN(8) > 0 {
+		return token
+	}
 	parts := strings.Split(token, ".")
 	encode := base64.RawURLEncoding.EncodeToString
-	return often(r, token,
+	return pick(r,
 		keys.Sign(t, alg, payload, "kid", "unknown"),
 		keys.Sign(t, "HS512", payload, "kid", alg),
 		parts[0]+"."+encode([]byte(strings.Replace(payload, "read", "admin", 1)))+"."+parts[2],
