@@ -22,7 +22,8 @@ func TestParseGateways(t *testing.T) {
 		"*,*/sa/gateway,prod/ns/a/sa/*": {"*", "*/sa/gateway", "prod/ns/a/sa/*"},
 		"example.org/*,example.org/Web": {"example.org/*", "example.org/Web"},
 	} {
-		if got, mistakes := ParseGateways(text); !slices.Equal(got, want) || (got == nil) != (want == nil) || mistakes != nil {
+		got, mistakes := ParseGateways(text)
+		if !slices.Equal(got, want) || (got == nil) != (want == nil) || mistakes != nil {
 			t.Errorf("ParseGateways(%q) = %q, %v, want %q and no mistakes", text, got, mistakes, want)
 		}
 	}

@@ -1,7 +1,6 @@
 package diagnosis
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"sync"
@@ -71,7 +70,8 @@ func (l *Log) LiftableDenials() []LiftableCount {
 	}
 	l.liftable.mu.Unlock()
 	slices.SortFunc(all, func(a, b LiftableCount) int {
-		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Client, b.Client), cmp.Compare(a.Settings, b.Settings))
+		first, second := a.Key(), b.Key()
+		return slices.Compare(first[:], second[:])
 	})
 	return all
 }

@@ -54,5 +54,8 @@ func (px *Proxy) keepsEscapedSlashes(chain *compiled.Chain) bool {
 		return false
 	}
 	s := c.Service()
-	return s != nil && slices.Contains(px.KeepEscapedSlashes, proxysetting.Service{Namespace: s.Namespace, Name: s.Name})
+	if s == nil {
+		return false
+	}
+	return slices.Contains(px.KeepEscapedSlashes, proxysetting.Service{Namespace: s.Namespace, Name: s.Name})
 }

@@ -98,7 +98,7 @@ func (l *linter) unlistedBackends(route *mesh.Route, listed []proxysetting.Servi
 			isListed := slices.Contains(listed, entry)
 			if !isKnown { // its ServiceEntry could be in any namespace
 				name = backend.Host
-				isListed = slices.ContainsFunc(listed, func(s proxysetting.Service) bool { return s.Name == backend.Host })
+				isListed = slices.ContainsFunc(listed, func(s proxysetting.Service) bool { return s.Name == name })
 			}
 			if !isListed && !slices.Contains(names, name) {
 				names = append(names, name)
@@ -140,12 +140,13 @@ func (l *linter) checkNamedCallers() {
 	type place struct{ target, waypoint istio.Object }
 	var places []place
 	isKnown := map[place]bool{}
+	isRemoteIP := func(c dnf.Constraint) bool { return c.Attribute.Kind == dnf.RemoteIP }
 	byTarget := map[istio.Object][]*lintedPolicy{}
 	for _, p := range l.policies {
 		for _, target := range p.targetRefs {
 			byTarget[target] = append(byTarget[target], p)
 		}
-		if !slices.ContainsFunc(l.constraints(p), func(c dnf.Constraint) bool { return c.Attribute.Kind == dnf.RemoteIP }) {
+		if !slices.ContainsFunc(l.constraints(p), isRemoteIP) {
 			continue
 		}
 		for _, waypoint := range l.gowaypointsEnforcing(p) {

@@ -29,7 +29,8 @@ func addressTests(r *dnf.ExpandedRule) (tests []addressTest) {
 			tests = append(tests, addressTest{field: c.FieldPath, ranges: parseRanges(c.Values)})
 		}
 		if len(c.NotValues) > 0 {
-			tests = append(tests, addressTest{field: c.NotValuesPath, ranges: parseRanges(c.NotValues), excludes: isAllow})
+			ranges := parseRanges(c.NotValues)
+			tests = append(tests, addressTest{field: c.NotValuesPath, ranges: ranges, excludes: isAllow})
 		}
 	}
 	return tests

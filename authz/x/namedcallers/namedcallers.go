@@ -1,7 +1,7 @@
 // Package namedcallers finds the callers that policies expect to forward a client's
 // address, but whose x-forwarded-for header gowaypoint does not trust.
 //
-// A rule with principals: [nginx] and remoteIpBlocks: [office] admits the office on Envoy.
+// A rule with nginx in principals and an office in remoteIpBlocks admits the office on Envoy.
 // gowaypoint also requires that nginx's own address is allowed, unless nginx is a gateway.
 // It cannot trust every named caller, because the same rule can pin an application to a
 // subnet. So the user must decide, and lint and preflight use this package to ask.
@@ -136,7 +136,8 @@ func (m Mesh) namedElsewhere(rules []dnf.ExpandedRule) (exempt, allowed []string
 // presumedCallers returns the callers that the other rules leave for r, which names none.
 func (m Mesh) presumedCallers(r *dnf.ExpandedRule, exempt, allowed []string) []string {
 	candidates := exempt
-	restrictsEveryRequest := r.Action() != securityv1beta1.AuthorizationPolicy_ALLOW && testsOnly(r, dnf.Source, dnf.RemoteIP)
+	isAllow := r.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
+	restrictsEveryRequest := !isAllow && testsOnly(r, dnf.Source, dnf.RemoteIP)
 	if candidates == nil && restrictsEveryRequest {
 		candidates = allowed
 	}
@@ -151,7 +152,8 @@ func (m Mesh) presumedCallers(r *dnf.ExpandedRule, exempt, allowed []string) []s
 }
 
 func testsOnly(r *dnf.ExpandedRule, kinds ...dnf.AttributeKind) bool {
-	return !slices.ContainsFunc(r.Constraints, func(c dnf.Constraint) bool { return !slices.Contains(kinds, c.Attribute.Kind) })
+	isOther := func(c dnf.Constraint) bool { return !slices.Contains(kinds, c.Attribute.Kind) }
+	return !slices.ContainsFunc(r.Constraints, isOther)
 }
 
 // namedIn returns the identities that the given values of r's constraints name. It prefers
@@ -213,8 +215,9 @@ func (m Mesh) workloadsOf(identity string) (all []Workload) {
 	if m.Workloads == nil || id.Namespace == "" || strings.Contains(id.Namespace, "*") {
 		return nil
 	}
+	own := istioname.Principal{TrustDomain: m.TrustDomains[0], Namespace: id.Namespace}
 	for _, w := range m.Workloads(id.Namespace) {
-		own := istioname.Principal{TrustDomain: m.TrustDomains[0], Namespace: id.Namespace, ServiceAccount: w.ServiceAccount}
+		own.ServiceAccount = w.ServiceAccount
 		if overlaps(own.String(), identity) {
 			all = append(all, w)
 		}
