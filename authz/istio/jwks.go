@@ -45,11 +45,14 @@ func (t *Target) remoteJWKS(r *securityv1beta1.JWTRule) *jwtv3.RemoteJwks {
 	}
 }
 
+// errInvalidJWKSURI does not quote the URL, because a password in a malformed one cannot be found.
+var errInvalidJWKSURI = errors.New("must be a valid http or https URL")
+
 // parseJWKSURI returns the host and port of a jwksUri.
 func parseJWKSURI(uri string) (host string, port int, err error) {
 	u, err := url.Parse(uri)
 	if err != nil {
-		return "", 0, err
+		return "", 0, errInvalidJWKSURI
 	}
 	switch u.Scheme {
 	case "http":
@@ -57,7 +60,7 @@ func parseJWKSURI(uri string) (host string, port int, err error) {
 	case "https":
 		port = 443
 	default:
-		return "", 0, fmt.Errorf("%q is not an http or https URL", uri)
+		return "", 0, errInvalidJWKSURI
 	}
 	if u.Port() != "" {
 		if port, err = strconv.Atoi(u.Port()); err != nil {

@@ -73,7 +73,7 @@ func TestInvalidJWTRulesAreRejected(t *testing.T) {
 		`fromCookies: [""]`:                   "fromCookies: values must not be empty",
 		`outputClaimToHeaders: [{header: a}]`: "outputClaimToHeaders[0]: header and claim must both be set",
 		`outputClaimToHeaders: [{claim: a}]`:  "outputClaimToHeaders[0]: header and claim must both be set",
-		`jwksUri: "http://a:b/"`:              `jwksUri: parse "http://a:b/": invalid port ":b" after host`,
+		`jwksUri: "http://a:b/"`:              `jwksUri: must be a valid http or https URL`,
 
 		`jwksUri: "http://a:99999999999999999999/"`: `jwksUri: strconv.Atoi: parsing "99999999999999999999": value out of range`,
 	} {
