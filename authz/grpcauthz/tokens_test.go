@@ -126,3 +126,36 @@ func TestInterceptorsVerifyTokens(t *testing.T) {
 		t.Errorf("the interceptors fetched the keys %d times, want once", got)
 	}
 }
+
+func TestBinaryClaimHeaderIsDecoded(t *testing.T) {
+	policies := loadPolicy(t, `{rules: [{}]}
+---
+{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: login, namespace: shop},
+  spec: {jwtRules: [{issuer: a, outputClaimToHeaders: [{header: x-roles-bin, claim: roles}]}]}}`)
+	for _, c := range []struct {
+		roles any
+		code  codes.Code
+		want  string
+	}{
+		{[]string{"dev"}, codes.OK, `["dev"]`},
+		{"YQ", codes.OK, "a"},
+		{"not base64", codes.Internal, ""},
+	} {
+		o := grpcauthz.Options{
+			Log: slog.New(slog.DiscardHandler),
+			Claims: func(context.Context) (map[string]any, error) {
+				return map[string]any{"iss": "a", "roles": c.roles}, nil
+			},
+		}
+		got := ""
+		info := &grpc.UnaryServerInfo{FullMethod: cartAddMethod}
+		_, err := o.UnaryServerInterceptor(policies)(incomingContext(tcpPeer(nil), "x-roles-bin", "admin"), nil, info,
+			func(ctx context.Context, _ any) (any, error) {
+				got = strings.Join(metadata.ValueFromIncomingContext(ctx, "x-roles-bin"), ",")
+				return "response", nil
+			})
+		if status.Code(err) != c.code || got != c.want {
+			t.Errorf("claim %v: the handler got %q with the error %v, want %q with %v", c.roles, got, err, c.want, c.code)
+		}
+	}
+}
