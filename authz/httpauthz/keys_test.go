@@ -211,6 +211,20 @@ func TestHangingIssuerDelaysOnlyTokensWithoutKeys(t *testing.T) {
 	})
 }
 
+func TestTimeoutIncludesDiscovery(t *testing.T) {
+	simulateIssuer(t, `{issuer: "https://login.example", timeout: 3s}`, func(_ *testing.T, s *issuerSimulation) {
+		network := s.options.HTTPClient.Transport
+		s.options.HTTPClient.Transport = roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Path != "/keys" {
+				time.Sleep(2 * time.Second)
+			}
+			return network.RoundTrip(r)
+		})
+		s.hang()
+		s.check(s.token("HS256"), 401, 3*time.Second)
+	})
+}
+
 func TestForgedKeyIDsDoNotFloodIssuer(t *testing.T) {
 	for _, isDown := range []bool{false, true} {
 		simulateIssuer(t, remoteRule, func(t *testing.T, s *issuerSimulation) {

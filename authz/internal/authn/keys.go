@@ -121,14 +121,18 @@ func (f *fetcher) fetch() (*jwtverify.KeySet, error) {
 }
 
 func (f *fetcher) fetchKeys() (*jwtverify.KeySet, error) {
+	// The timeout includes discovery, because it limits how long a request waits.
+	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(f.timeout.Load()))
+	defer cancel()
+
 	uri := f.jwksURI
 	if uri == "" {
 		var err error
-		if uri, err = f.discover(); err != nil {
+		if uri, err = f.discover(ctx); err != nil {
 			return nil, fmt.Errorf("jwksUri is not set, and OpenID discovery failed: %w", err)
 		}
 	}
-	body, err := f.get(uri)
+	body, err := f.get(ctx, uri)
 	if err != nil {
 		return nil, err
 	}
@@ -140,8 +144,8 @@ func (f *fetcher) fetchKeys() (*jwtverify.KeySet, error) {
 }
 
 // discover returns the URL of the keys from the issuer's discovery document.
-func (f *fetcher) discover() (string, error) {
-	body, err := f.get(f.firstURL())
+func (f *fetcher) discover(ctx context.Context) (string, error) {
+	body, err := f.get(ctx, f.firstURL())
 	if err != nil {
 		return "", err
 	}
@@ -156,9 +160,7 @@ func (f *fetcher) discover() (string, error) {
 
 // get fetches uri. Its errors name only the server, because any other part of a URL
 // may be a credential.
-func (f *fetcher) get(uri string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(f.timeout.Load()))
-	defer cancel()
+func (f *fetcher) get(ctx context.Context, uri string) ([]byte, error) {
 	body, err := f.client.Get(ctx, uri)
 	if err != nil {
 		if urlErr, ok := errors.AsType[*url.Error](err); ok {
