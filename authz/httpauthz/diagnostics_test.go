@@ -72,6 +72,31 @@ func TestReloadReportsMissingOption(t *testing.T) {
 	}
 }
 
+func TestReloadReportsRulesThatClaimsCannotDecide(t *testing.T) {
+	noToken := func(*http.Request) (map[string]any, error) { return nil, nil }
+	for _, o := range []httpauthz.Options{{Log: quietLoader.Log}, {Log: quietLoader.Log, Claims: noToken}} {
+		dir := t.TempDir()
+		testutil.WriteFile(t, filepath.Join(dir, "p.yaml"), cartPolicy("all", "rules: [{}]"))
+		changed := make(chan error, 1)
+		loader := quietLoader
+		loader.Every = time.Millisecond
+		loader.Changed = func(err error) { changed <- err }
+		watcher := testutil.Must(loader.Watch(dir))
+		t.Cleanup(watcher.Close)
+		o.Middleware(http.NotFoundHandler(), watcher)
+
+		testutil.WriteFile(t, filepath.Join(dir, ".draft"), cartLogin("{issuer: a, presence: REQUIRED}, {issuer: b}"))
+		testutil.NoError(t, os.Rename(filepath.Join(dir, ".draft"), filepath.Join(dir, "login.yaml")))
+		var want error
+		if o.Claims != nil {
+			want = policyfile.ErrMissingOption
+		}
+		if err := <-changed; !errors.Is(err, want) {
+			t.Errorf("Changed received %v, want %v", err, want)
+		}
+	}
+}
+
 func TestInvalidTokenGetsChallenge(t *testing.T) {
 	o := httpauthz.Options{
 		Log:    quietLoader.Log,

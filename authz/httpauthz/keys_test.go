@@ -270,6 +270,14 @@ func TestKeysSurviveReload(t *testing.T) {
 			s.checkFetches(1)
 			write(strings.Replace(remoteRule, "login.example/keys", "new.example/keys", 1))
 			s.check(s.token("HS256"), 401, 0)
+
+			// The keys of a removed rule are no longer fetched.
+			write("")
+			s.check("", 200, 0)
+			runtime.GC()
+			fetches := s.fetches.Load()
+			time.Sleep(time.Minute)
+			s.checkFetches(fetches)
 		})
 	})
 	t.Run("the program's own source", func(t *testing.T) {
@@ -313,7 +321,8 @@ func TestLogHasNoCredentialOfKeyURL(t *testing.T) {
 			})
 		},
 		"malformed URL": func(s *issuerSimulation) {
-			s.server = s.options.Middleware(echoPathHandler, allowAllWith(s.t, strings.Replace(rule, "https://HIDDEN", "HIDDEN", 1)))
+			noHost := strings.Replace(rule, "https://HIDDEN", "https:HIDDEN", 1) // istiod's webhook accepts it
+			s.server = s.options.Middleware(echoPathHandler, allowAllWith(s.t, noHost))
 		},
 	} {
 		simulateIssuer(t, rule, func(t *testing.T, s *issuerSimulation) {

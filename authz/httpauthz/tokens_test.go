@@ -172,7 +172,7 @@ func TestRulesThatRejectEveryTokenAreLoggedAtStart(t *testing.T) {
 		{`{issuer: a}`, httpauthz.Options{}, "set jwks"},
 		{`{issuer: a}`, httpauthz.Options{Claims: noToken}, ""},
 		{required, httpauthz.Options{}, ""},
-		{required, httpauthz.Options{Claims: noToken}, "removing Options.Claims"},
+		{required, httpauthz.Options{Claims: noToken}, "with requestPrincipals"},
 	} {
 		var log testutil.Buffer
 		c.options.Log = log.Logger()

@@ -21,17 +21,21 @@ func (a *application) proxies() [2]*manifest.Target {
 // useAuthentications makes mesh apply the RequestAuthentications of a, if it has any.
 func (a *application) useAuthentications(mesh *setup.Mesh, verifiers *authn.Verifiers) (err error) {
 	proxies := a.proxies()
-	claims := newClaimsAuthenticator(a.set, proxies[:])
-	if claims == nil {
-		return nil
-	}
-	rules := &authn.Rules{ClaimHeaders: claims.claimHeaders, ClaimsProblem: claims.problem, Verifiers: verifiers}
+	rules := &authn.Rules{Verifiers: verifiers}
 	if rules.AtWaypoint, err = jwtFilterCompiler(a.set, proxies[0]); err != nil {
 		return err
 	}
 	if rules.AtPod, err = jwtFilterCompiler(a.set, proxies[1]); err != nil {
 		return err
 	}
+
+	claims := newClaimsAuthenticator(a.set, proxies[:])
+	if claims == nil {
+		verifiers.Clear() // A reload may have removed the last rule.
+		return nil
+	}
+	rules.ClaimHeaders = claims.claimHeaders
+	rules.ClaimsProblem = claims.problem
 	mesh.Authenticate = claims.authenticate
 	mesh.ClaimHeaders = claims.claimHeaders
 	mesh.JWTRules = rules
@@ -39,17 +43,13 @@ func (a *application) useAuthentications(mesh *setup.Mesh, verifiers *authn.Veri
 }
 
 // jwtFilterCompiler returns a function that compiles the JWT filter which istiod would send
-// to proxy, or nil if it would send none.
+// to proxy, or nil if it would send none. It returns an error if istiod's webhook would reject
+// a rule of proxy, or the target of any RequestAuthentication, which may be meant for proxy.
 func jwtFilterCompiler(set *manifest.Set, proxy *manifest.Target) (func() authn.Filter, error) {
-	var objects []istio.RequestAuthentication
-	for _, auth := range set.AuthenticationsFor(proxy) {
-		objects = append(objects, auth.RequestAuthentication)
-	}
-	// The server gets the keys itself, so neither istiod's version nor its checks of them apply.
+	// The server runs the filter and gets the keys itself, so istiod's version does not matter.
 	target := proxy.Target
 	target.Version = istio.Newest
-	target.Unvalidated = true
-	translated, err := istio.Authenticate(objects, target)
+	translated, err := istio.Authenticate(set.IstioAuthentications(), target)
 	if err != nil {
 		return nil, toOpaqueError(set.LocateErrors(err))
 	}

@@ -3,7 +3,6 @@ package policyfile
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/structpb"
@@ -50,16 +49,25 @@ func newClaimsAuthenticator(set *manifest.Set, proxies []*manifest.Target) *clai
 // rule is required, a proxy checks the request against each rule in turn, which can take a
 // token or a key for each.
 func oneTokenProblem(rules []jwtsim.JWTRuleSettings) string {
-	required := slices.IndexFunc(rules, func(r jwtsim.JWTRuleSettings) bool { return r.TokenRequired })
-	if required < 0 {
-		return ""
-	}
-	for i, other := range rules {
-		if i != required && (other.TokenRequired || other.SharesLocation(&rules[required])) {
-			return fmt.Sprintf("%s has presence REQUIRED, which one token's claims cannot decide beside %s: "+
-				"let the middleware verify tokens by removing Options.Claims, or require the token with requestPrincipals instead",
-				rules[required].DisplayName, other.DisplayName)
+	var required []string
+	for i := range rules {
+		r := &rules[i]
+		if !r.TokenRequired {
+			continue
 		}
+		required = append(required, r.DisplayName)
+		for k := range rules {
+			// Removing Options.Claims is no remedy, because the other rule may reject the token at a proxy too.
+			if k != i && r.SharesLocation(&rules[k]) {
+				return fmt.Sprintf("%s has presence REQUIRED, and shares a token location with %s: "+
+					"remove presence, and require that issuer's token with requestPrincipals instead",
+					r.DisplayName, rules[k].DisplayName)
+			}
+		}
+	}
+	if len(required) > 1 {
+		return fmt.Sprintf("%s and %s each require a token, but the program verifies only one: "+
+			"remove Options.Claims, so that the middleware verifies them", required[0], required[1])
 	}
 	return ""
 }

@@ -20,8 +20,9 @@ import (
 
 // A sharedState holds what all loads of one watcher share.
 type sharedState struct {
-	missingFacts atomic.Uint32 // see setup.Mesh
-	verifiers    authn.Verifiers
+	missingFacts    atomic.Uint32 // see setup.Mesh
+	hasClaimsOption atomic.Bool   // see setup.Mesh
+	verifiers       authn.Verifiers
 }
 
 // useMesh prepares a.chain for a program that has no proxy in front of it. positions may be
@@ -31,7 +32,12 @@ func (a *application) useMesh(positions map[setup.Rule]setup.Position, shared *s
 	for _, p := range a.appliedPolicies() {
 		policies = append(policies, p.Policy)
 	}
-	mesh := &setup.Mesh{TrustDomains: a.knownTrustDomains(), Policies: policies, MissingFacts: &shared.missingFacts}
+	mesh := &setup.Mesh{
+		TrustDomains:    a.knownTrustDomains(),
+		Policies:        policies,
+		MissingFacts:    &shared.missingFacts,
+		HasClaimsOption: &shared.hasClaimsOption,
+	}
 	if err := a.useAuthentications(mesh, &shared.verifiers); err != nil {
 		return err
 	}

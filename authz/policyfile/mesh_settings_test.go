@@ -34,7 +34,9 @@ func TestDecideAppliesRequestAuthentications(t *testing.T) {
 		{"{issuer: a, audiences: [cart]}", "", token, "audience"},
 		{"{issuer: a, audiences: [blog]}", "", token, "allowed"},
 		{"{issuer: a, presence: REQUIRED}", "", nil, "has no token"},
-		{"{issuer: a, presence: REQUIRED}, {issuer: b}", "", token, "removing Options.Claims"},
+		{"{issuer: a, presence: REQUIRED}, {issuer: b}", "", token, "with requestPrincipals"},
+		{"{issuer: a, presence: REQUIRED}, {issuer: b, presence: REQUIRED}", "", token, "with requestPrincipals"},
+		{"{issuer: a, presence: REQUIRED}, {issuer: b, presence: REQUIRED, fromCookies: [b]}", "", token, "remove Options.Claims"},
 		{"{issuer: a, presence: REQUIRED}, {issuer: b, fromCookies: [b]}", "Bearer x", token, "allowed"},
 		{"{issuer: b, presence: REQUIRED, fromCookies: [b]}, {issuer: a}", "Bearer x", token, "requires a token"},
 		{"{issuer: a, outputClaimToHeaders: [{header: x-user, claim: sub}]}", "", map[string]any{"iss": "a", "sub": "b\nx: y"}, "control character"},
@@ -105,6 +107,31 @@ func TestEachLoadOfJoinedChainAuthenticates(t *testing.T) {
 		}
 		if d := byName[0].Enforced.Decide(r); d.Allowed != c.allowed {
 			t.Errorf("%+v: the set gives %v", c, d)
+		}
+	}
+}
+
+func TestInvalidRequestAuthenticationFailsLoad(t *testing.T) {
+	valid := authenticationYAML("{issuer: a}")
+	withTarget := func(target string) string { return strings.Replace(valid, cartTargetRefs, target, 1) }
+	for input, want := range map[string]string{
+		valid: "",
+		authenticationYAML("{audiences: [cart], jwks: '{}'}"):                      "issuer or jwksUri must be set",
+		authenticationYAML(`{issuer: a, jwks: '{"keys": [{"k": "HIDDEN"'}`):        "jwtRules[0].jwks",
+		authenticationYAML(`{issuer: a, jwksUri: "a.example/keys?key=HIDDEN"}`):    "jwtRules[0].jwksUri",
+		authenticationYAML(`{issuer: a, jwksUri: "https://u:HIDDEN/@a.example/"}`): "jwtRules[0].jwksUri",
+		authenticationYAML("{issuer: a, fromHeaders: [{prefix: x}]}"):              "fromHeaders[0].name",
+		authenticationYAML("{issuer: a, outputClaimToHeaders: [{claim: sub}]}"):    "header and claim must both be set",
+		withTarget(`targetRefs: [{kind: service, group: "", name: cart}]`):         "unsupported kind",
+		withTarget(`targetRefs: [{kind: Gateway, name: waypoint}]`):                "unsupported kind",
+		withTarget(`selector: {matchLabels: {app: "*"}}`):                          "wildcards are not allowed",
+		strings.Replace(withTarget(refToService("users")), "{issuer: a}", "{}", 1): "", // a neighbor's rule
+	} {
+		o := policyfile.Options{For: "Service/shop/cart", Labels: map[string]string{"app": "cart"}, Log: discardLogger}
+		_, err := o.Parse(input + allowMethods("shop", "read", cartTargetRefs, "GET"))
+		checkLoadError(t, input, err, want)
+		if err != nil && (!strings.HasPrefix(err.Error(), "policies:1") || strings.Contains(err.Error(), "HIDDEN")) {
+			t.Errorf("error = %v, want a position and no credential", err)
 		}
 	}
 }

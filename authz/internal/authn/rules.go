@@ -65,6 +65,13 @@ type Verifiers struct {
 	latest []*Verifier
 }
 
+// Clear drops the verifiers, so that their keys are no longer renewed once no server uses them.
+func (all *Verifiers) Clear() {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.latest = nil
+}
+
 // Verifier returns the verifier for r that fetches keys with client. If there is none yet, it
 // creates one, which logs to log. That takes over the keys that it needs from its
 // predecessor, and from those in previous, which must have the same client.

@@ -23,4 +23,7 @@ type Mesh struct {
 	// MissingFacts holds the authz.Facts that a server which enforces the policies has
 	// no option for. All loads of one watcher share it.
 	MissingFacts *atomic.Uint32
+	// HasClaimsOption is true if such a server verifies tokens with its own code. It is
+	// shared in the same way.
+	HasClaimsOption *atomic.Bool
 }
