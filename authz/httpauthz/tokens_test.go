@@ -197,3 +197,55 @@ func TestClaimsKeepTokenAndLargeNumbers(t *testing.T) {
 		t.Errorf("the handler got %s, want %s", got, want)
 	}
 }
+
+// TestRemediesForRequiredTokens follows the advice for rules that Claims cannot decide.
+func TestRemediesForRequiredTokens(t *testing.T) {
+	t.Run("requestPrincipals for a shared location", func(t *testing.T) {
+		chain := testutil.Must(quietLoader.Parse(cartLogin("{issuer: a}, {issuer: b}") +
+			cartPolicy("users", `rules: [{from: [{source: {requestPrincipals: ["b/*"]}}]}]`)))
+		for issuer, want := range map[string]int{"a": 403, "b": 200} {
+			o := httpauthz.Options{Claims: func(*http.Request) (map[string]any, error) {
+				return map[string]any{"iss": issuer, "sub": "ann"}, nil
+			}}
+			if w, _ := serveWith(o, chain, requestWithToken("/", "opaque")); w.Code != want {
+				t.Errorf("issuer %s: got status %d, want %d", issuer, w.Code, want)
+			}
+		}
+	})
+	t.Run("no Claims for two required tokens", func(t *testing.T) {
+		chain := allowAllWith(t,
+			inlineRule(t, "a", ", presence: REQUIRED")+", "+inlineRule(t, "b", ", presence: REQUIRED, fromParams: [b]"))
+		for target, want := range map[string]int{"/": 401, "/?b=" + signed(t, `{"iss": "b"}`): 200} {
+			w, _ := serveWith(httpauthz.Options{}, chain, requestWithToken(target, signed(t, `{"iss": "a"}`)))
+			if w.Code != want {
+				t.Errorf("%s: got status %d, want %d", target, w.Code, want)
+			}
+		}
+	})
+}
+
+func TestPreflightWithAnotherMethodNeedsToken(t *testing.T) {
+	chain := allowAllWith(t, inlineRule(t, "a", ", presence: REQUIRED"))
+	noToken := func(*http.Request) (map[string]any, error) { return nil, nil }
+	for _, o := range []httpauthz.Options{{}, {Claims: noToken}} {
+		for override, want := range map[string]int{"": 200, "OPTIONS": 200, "DELETE": 401} {
+			r := httptest.NewRequest(http.MethodOptions, "/a%2Fb", nil)
+			r.Header.Set("Origin", "https://shop.example")
+			r.Header.Set("Access-Control-Request-Method", "GET")
+			r.Header.Set("X-HTTP-Method-Override", override)
+			if w, _ := serveWith(o, chain, r); w.Code != want {
+				t.Errorf("override %q, Claims %t: got status %d, want %d", override, o.Claims != nil, w.Code, want)
+			}
+		}
+	}
+}
+
+func TestInnerMiddlewareKeepsClaims(t *testing.T) {
+	o := httpauthz.Options{Identity: func(*http.Request) (string, error) { return "web/front", nil }}
+	_, served := serveWith(o, allowAllWith(t, inlineRule(t, "a", "")), requestWithToken("/", signed(t, `{"iss": "a"}`)))
+	_, served = serveWith(o, testutil.Must(quietLoader.Parse(cartPolicy("all", "rules: [{}]"))), served)
+	want := authz.Caller{Identity: "spiffe://cluster.local/ns/web/sa/front", Claims: map[string]any{"iss": "a"}}
+	if got := authz.CallerFromContext(served.Context()); !reflect.DeepEqual(got, want) {
+		t.Errorf("caller = %+v, want %+v", got, want)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net/http"
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz"
@@ -15,7 +16,26 @@ import (
 // authenticate applies the RequestAuthentications of chain to c, once for all of its
 // requests. The result is not allowed if they reject it.
 func (p *Policies) authenticate(ctx context.Context, chain authz.Chain, c *Call) Decision {
-	r := c.Request
+	d := p.authenticateRequest(ctx, chain, c.Request)
+	if !d.Allowed {
+		return d
+	}
+	for _, variant := range c.Variants {
+		// A preflight request needs no token, but a router may serve it with another method.
+		if c.Request.Method != http.MethodOptions || variant.Method == http.MethodOptions {
+			setup.CopyAuthentications(variant, c.Request)
+			continue
+		}
+		if overridden := p.authenticateRequest(ctx, chain, variant); !overridden.Allowed {
+			overridden.Reason = overrideReasonPrefix + overridden.Reason
+			return overridden
+		}
+	}
+	return d
+}
+
+// authenticateRequest is like authenticate for the single request r.
+func (p *Policies) authenticateRequest(ctx context.Context, chain authz.Chain, r *authz.Request) Decision {
 	d := Decision{Allowed: true, caller: setup.Caller{Identity: r.FilterState}}
 	var given *setup.Token
 	if holder, ok := r.Metadata.(setup.TokenHolder); ok {
@@ -47,9 +67,6 @@ func (p *Policies) authenticate(ctx context.Context, chain authz.Chain, c *Call)
 	}
 	if d.Forwarded == nil && given != nil {
 		d.caller.Token = given
-	}
-	for _, variant := range c.Variants {
-		setup.CopyAuthentications(variant, r)
 	}
 	return d
 }
@@ -108,5 +125,12 @@ func (d *Decision) Context(ctx context.Context) context.Context {
 	if !d.HasCaller() {
 		return ctx
 	}
-	return context.WithValue(ctx, setup.CallerKey{}, new(d.caller))
+	caller := d.caller
+	if caller.Token == nil {
+		// An outer middleware may have verified the token and removed it.
+		if outer, ok := ctx.Value(setup.CallerKey{}).(*setup.Caller); ok {
+			caller.Token = outer.Token
+		}
+	}
+	return context.WithValue(ctx, setup.CallerKey{}, &caller)
 }
