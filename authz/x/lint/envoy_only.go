@@ -30,7 +30,7 @@ func (l *linter) isOnlyAtGowaypoint(p *lintedPolicy) bool {
 	}
 	isGowaypoint := func(by istio.EnforcedBy) bool { return by.Enforcer == istio.ByWaypoint && runsGowaypoint(by.Name) }
 	hasGowaypointCanary := func(t manifest.Target) bool { return runsGowaypoint(t.Gateway) }
-	e := l.findPolicyEnforcers(&p.Policy.Policy)
+	e := l.enforcersOf(p)
 	isKnown := len(e.By) > 0 && len(e.Unknown) == 0
 	return isKnown && allMatch(e.By, isGowaypoint) && allMatch(p.canaryTargets, hasGowaypointCanary)
 }

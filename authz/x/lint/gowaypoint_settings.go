@@ -183,7 +183,7 @@ func (l *linter) gowaypointsEnforcing(p *lintedPolicy) (all []istio.Object) {
 			all = append(all, manifest.GatewayObject(waypoint.Namespace, waypoint.Name))
 		}
 	}
-	for _, by := range l.findPolicyEnforcers(&p.Policy.Policy).By {
+	for _, by := range l.enforcersOf(p).By {
 		if by.Enforcer == istio.ByWaypoint {
 			add(by.Name)
 		}

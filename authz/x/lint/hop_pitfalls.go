@@ -36,7 +36,8 @@ func Enforcements(set *manifest.Set) []istio.Enforcement {
 
 // enforcementOf returns the enforcement of p, with its lockout as one of the pitfalls.
 func (l *linter) enforcementOf(p *lintedPolicy) istio.Enforcement {
-	e := l.findPolicyEnforcers(&p.Policy.Policy)
+	e := l.enforcersOf(p)
+	e.Traps = slices.Clone(e.Traps)
 	e.Traps = append(e.Traps, l.closuresOfUnlistedPods(p, &e)...)
 	if p.lockout != nil {
 		// To exempt the waypoint from a widened rule would leave its paths open.
