@@ -7,14 +7,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
+	"istio.io/istio/pilot/pkg/model"
 	"istio.io/istio/pkg/workloadapi/security"
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
@@ -22,9 +23,51 @@ import (
 
 // TestZtunnelDecisionsMatchIstiod verifies that the ztunnel decisions that
 // package istio predicts agree with the policies that istiod sends to ztunnel.
+// TestPolicyMatching in e2e/internal/ztunnel checks the evaluation of those.
 func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 	t.Parallel()
-	const n = 400
+	for _, domains := range [][]string{{"cluster.local"}, {"cluster.local", "old"}, {"corp.example", "old"}} {
+		t.Run(strings.Join(domains, ","), func(t *testing.T) { testZtunnelDecisions(t, domains) })
+	}
+}
+
+// TestZtunnelTreatsHTTPAttributesAsDescribed verifies what istiod says about a part of ztunnel
+// that the other tests take from a reference, so that a release that changes it is noticed.
+func TestZtunnelTreatsHTTPAttributesAsDescribed(t *testing.T) {
+	t.Parallel()
+	m := &manifestSet{}
+	for _, action := range []string{"ALLOW", "DENY"} {
+		_, err := m.parse("{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: " + strings.ToLower(action) +
+			"}, spec: {action: " + action + ", rules: [{to: [{operation: {paths: [/admin]}}]}]}}")
+		testutil.NoError(t, err)
+	}
+	sent := awaitZtunnelPolicies(t, newIstiod(t, m, ""), 2)
+	for name, want := range map[string]string{
+		"allow": "rules matching HTTP attributes are omitted",
+		"deny":  "a rule with only HTTP attributes denies all traffic in scope",
+	} {
+		if status := sent[name].Binding.Status; status == nil || !strings.Contains(status.Message, want) {
+			t.Errorf("status of policy %s = %+v, want %q; compare ztunnel's src/rbac.rs with ztun.ConnInfoForAuthz", name, status, want)
+		}
+	}
+}
+
+// awaitZtunnelPolicies returns the n policies that i sends to ztunnel, by name.
+func awaitZtunnelPolicies(t *testing.T, i *Istiod, n int) map[string]model.WorkloadAuthorization {
+	sent := map[string]model.WorkloadAuthorization{}
+	testutil.WaitFor(t, "istiod to convert the policies", func() bool {
+		for _, p := range i.discoveryServer.Env().Policies(nil) {
+			if p.Authorization.GetNamespace() != "istio-system" {
+				sent[p.Authorization.GetName()] = p
+			}
+		}
+		return len(sent) >= n
+	})
+	return sent
+}
+
+func testZtunnelDecisions(t *testing.T, trustDomains []string) {
+	const n = 600
 	random := rand.New(rand.NewPCG(3, 4))
 	var policies []istio.Policy
 	var text strings.Builder
@@ -49,23 +92,18 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 	if _, err := m.parse(text.String()); err != nil {
 		t.Fatal(err)
 	}
-	i := newIstiod(t, m, "")
-	sent := map[string]*security.Authorization{}
-	for end := time.Now().Add(30 * time.Second); len(sent) < len(policies) &&
-		time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		for _, p := range i.discoveryServer.Env().Policies(nil) {
-			sent[p.Authorization.GetName()] = p.Authorization
-		}
-	}
+	meshConfig := fmt.Sprintf("{trustDomain: %s, trustDomainAliases: [%s]}", trustDomains[0], strings.Join(trustDomains[1:], ", "))
+	sent := awaitZtunnelPolicies(t, newIstiod(t, m, meshConfig), len(policies))
 	matched := 0
 	for k := range policies {
 		p := &policies[k]
-		a := sent[p.Name]
+		a := sent[p.Name].Authorization
 		if a == nil {
 			t.Fatalf("istiod did not send policy %s: %v", p.Name, p.Spec)
 		}
 		target := istio.Target{
-			Workload: &istio.Workload{Namespace: "shop", Labels: map[string]string{"app": "cart"}, Mode: istio.Ambient},
+			Workload:     &istio.Workload{Namespace: "shop", Labels: map[string]string{"app": "cart"}, Mode: istio.Ambient},
+			TrustDomains: trustDomains,
 		}
 		rules, err := istio.Compile(policies[k:k+1], target)
 		testutil.NoError(t, err)
@@ -74,7 +112,11 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		for _, q := range buildSampleConnections() {
 			r, err := q.ToAuthzRequest(pathnorm.None)
 			testutil.NoError(t, err)
-			want := ztunnelMatches(a, &q)
+			want := ztun.ConnInfoForAuthz{
+				Principal:   q.ClientIdentity,
+				SourceIP:    q.SourceIP,
+				Destination: netip.AddrPortFrom(q.DestinationIP, q.Port),
+			}.MatchesPolicy(a)
 			if want {
 				matched++
 			}
@@ -92,6 +134,7 @@ func buildSampleConnections() []query.Query {
 	var out []query.Query
 	for _, source := range []string{
 		"", "cluster.local/ns/web/sa/front", "cluster.local/ns/shop/sa/waypoint", "old/ns/web/sa/front",
+		"corp.example/ns/web/sa/front", "partner.example/ns/web/sa/front",
 	} {
 		for _, port := range []uint16{80, 8080} {
 			for _, ip := range []string{"10.1.2.3", "192.0.2.7"} {
@@ -123,13 +166,19 @@ func randomPolicySpec(r *rand.Rand) string {
 		}
 		return "{" + strings.Join(out, ", ") + "}"
 	}
+	domains := func() string {
+		return pick("[old]", "[cluster.local]", "[partner.example]", `["*"]`, `["corp*"]`, `["*.example"]`, `[old, "*.example"]`)
+	}
 	source := func() string {
 		return "{source: " + some("principals: [cluster.local/ns/web/sa/front]", `principals: ["*"]`,
 			`principals: ["cluster.local/ns/web/*"]`, `principals: ["*/sa/front"]`, `notPrincipals: ["*"]`,
 			"notPrincipals: [cluster.local/ns/shop/sa/waypoint]", "namespaces: [web]", `namespaces: ["we*"]`,
 			"notNamespaces: [web]", "serviceAccounts: [web/front]", "serviceAccounts: [waypoint]",
 			"notServiceAccounts: [web/front]", "ipBlocks: [10.0.0.0/8]", "notIpBlocks: [10.1.2.3]",
-			`requestPrincipals: ["*"]`, "remoteIpBlocks: [10.0.0.0/8]", "trustDomains: [old]") + "}"
+			`requestPrincipals: ["*"]`, "remoteIpBlocks: [10.0.0.0/8]", `namespaces: ["w*b"]`, `notNamespaces: ["*e*"]`,
+			"principals: [old/ns/web/sa/front, partner.example/ns/web/sa/front]", `principals: ["corp.example/ns/web/sa/*"]`,
+			`principals: ["*.example/ns/web/sa/front"]`, `notPrincipals: ["cluster*/ns/web/sa/front"]`,
+			"trustDomains: "+domains(), "trustDomains: "+domains(), "notTrustDomains: "+domains()) + "}"
 	}
 	operation := func() string {
 		return "{operation: " +
@@ -140,6 +189,7 @@ func randomPolicySpec(r *rand.Rand) string {
 			"{key: source.principal, notValues: [cluster.local/ns/web/sa/front]}",
 			"{key: source.ip, values: [10.0.0.0/8]}", `{key: destination.port, values: ["8080"]}`,
 			"{key: destination.ip, values: [10.9.0.0/16]}", `{key: "request.headers[x]", values: [a]}`,
+			"{key: source.trustDomain, values: "+domains()+"}", "{key: source.trustDomain, notValues: "+domains()+"}",
 			"{key: connection.sni, values: [a]}", "{key: source.serviceAccount, values: [web/front]}")
 	}
 	var b strings.Builder

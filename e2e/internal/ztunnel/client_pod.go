@@ -53,13 +53,15 @@ services:
   vips: [/%[3]s]
   ports: {%[4]d: %[4]d}
   waypoint: {destination: /%[2]s, hboneMtlsPort: %[5]d}
+policies: [%[6]s]
 `
 
 // NewClient starts a client for the service with the given virtual address.
 // waypoint is the address on the host at which the service's waypoint listens.
+// Each of policies is a YAML object in the format of ztunnel's configuration file.
 // NewClient requires root.
 func NewClient(
-	ctx context.Context, binary string, ca *testmesh.CA, service netip.AddrPort, waypoint string,
+	ctx context.Context, binary string, ca *testmesh.CA, service netip.AddrPort, waypoint string, policies ...string,
 ) (c *Client, err error) {
 	c = &Client{}
 	defer func() {
@@ -106,7 +108,7 @@ func NewClient(
 		Dir:                 c.tempDir,
 		LogFile:             filepath.Join(c.tempDir, "log"),
 		LocalConfig: strings.TrimSpace(fmt.Sprintf(localConfigTemplate, clientIP.Addr(), waypointIP, service.Addr(),
-			service.Port(), waypointPort)),
+			service.Port(), waypointPort, strings.Join(policies, ", "))),
 	})
 	return c, err
 }

@@ -212,6 +212,7 @@ func (r *contractRun) send(frame string) error {
 }
 
 func (r *contractRun) receive(want string) error {
+	want, optional, _ := strings.Cut(want, ", perhaps after ")
 	timeout := stepTimeout
 	switch {
 	case want == "nothing":
@@ -226,7 +227,10 @@ func (r *contractRun) receive(want string) error {
 	case got = <-r.waypoint.frames:
 	case <-time.After(timeout):
 	}
-	if got != want {
+	if got == optional {
+		return r.receive(want)
+	}
+	if !slices.Contains(strings.Split(want, " or "), got) {
 		return errors.New("got " + got)
 	}
 	return nil

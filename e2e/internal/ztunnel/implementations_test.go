@@ -88,9 +88,9 @@ func dialTLS(l net.Listener, config *tls.Config) func() (net.Conn, error) {
 	return func() (net.Conn, error) { return tls.Dial("tcp", l.Addr().String(), config) }
 }
 
-func startReal(t *testing.T, ca *testmesh.CA, waypoint net.Listener) (*Client, *pod) {
+func startReal(t *testing.T, ca *testmesh.CA, waypoint net.Listener, policies ...string) (*Client, *pod) {
 	service := netip.MustParseAddrPort(serviceAddr)
-	c, err := NewClient(t.Context(), os.Getenv(BinaryEnvVar), ca, service, waypoint.Addr().String())
+	c, err := NewClient(t.Context(), os.Getenv(BinaryEnvVar), ca, service, waypoint.Addr().String(), policies...)
 	testutil.NoError(t, err)
 	p := &pod{
 		exit:  func() { _ = c.ztunnel.cmd.Process.Kill() },
@@ -115,9 +115,11 @@ func realClient(t *testing.T) *pod {
 	return p
 }
 
-func realServer(t *testing.T) *pod {
+func realServer(t *testing.T) *pod { return realServerWithPolicies(t) }
+
+func realServerWithPolicies(t *testing.T, policies ...string) *pod {
 	ca, _, waypointTLS := newMesh(t)
-	c, p := startReal(t, ca, listen(t))
+	c, p := startReal(t, ca, listen(t), policies...)
 	app, err := c.openAndTrackListener(netip.MustParseAddrPort(openPort))
 	testutil.NoError(t, err)
 	p.openPort = openPort

@@ -17,32 +17,46 @@ import (
 // direction, the receiver sees a half-close. If the waypoint is still sending
 // when both have ended, t is reset with code.
 func relay(t message.TransportConn, app *net.TCPConn, code message.ResetCode) {
-	forward := func(dst io.Writer, src io.Reader) {
-		if _, err := io.Copy(dst, src); isAbort(err) {
+	abortOn := func(err error) {
+		if isAbort(err) {
 			t.Reset(message.ConnectError)
 			_ = app.SetLinger(0)
 			_ = app.Close()
 		}
 	}
+	appEnded := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		forward(app, t)
+		_, err := io.Copy(app, t)
+		if isSocketReset(err) {
+			<-appEnded // A response that came before the reset goes first.
+		}
+		abortOn(err)
 		_ = app.CloseWrite()
 	})
-	forward(t, app)
+	_, err := io.Copy(t, app)
+	abortOn(err)
 	_ = t.CloseWrite()
+	close(appEnded)
+
 	wg.Wait()
 	t.Reset(code)
 	_ = app.Close()
 }
 
 // isAbort reports whether ztunnel ends both directions at once after a copy has
-// failed with err. It takes NO_ERROR, CANCEL and a broken pipe for a close.
+// failed with err. It takes NO_ERROR and CANCEL for a close.
 func isAbort(err error) bool {
 	if reset, ok := errors.AsType[*message.ResetError](err); ok {
 		return reset.ResetByPeer && reset.Code != message.NoError && reset.Code != message.Cancel
 	}
-	return errors.Is(err, syscall.ECONNRESET)
+	return isSocketReset(err)
+}
+
+// isSocketReset reports whether err means that the application has sent a TCP
+// reset. After its close, that shows as a broken pipe.
+func isSocketReset(err error) bool {
+	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // socketPair returns the two ends of a TCP connection on loopback.

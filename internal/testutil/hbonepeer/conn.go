@@ -431,11 +431,7 @@ func (c *Conn) handleData(f *http2.DataFrame, s *Stream) error {
 		s.markRemoteClosed()
 	}
 	if s.appClosed && len(data) > 0 {
-		if s.appSocketReset {
-			s.resetLocked(c.dropCode())
-		}
-		s.appSocketReset = true
-		s.discardUnreadLocked()
+		s.resetLocked(http2.ErrCodeConnect) // The closed socket answers with a TCP reset.
 	}
 	s.readableCond.Broadcast()
 	return c.sendWindowUpdates(s, n-int64(len(data))) // padding counts as read

@@ -30,7 +30,6 @@ type Stream struct {
 	remoteClosed   bool // the peer has sent END_STREAM
 	localClosed    bool // this side has sent END_STREAM
 	appClosed      bool // see Tunnel.Close
-	appSocketReset bool // data has arrived since appClosed was set
 	err            error
 	recvWindow     receiveWindow
 	sendWindow     int64

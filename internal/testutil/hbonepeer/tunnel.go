@@ -23,8 +23,7 @@ type Tunnel struct{ *Stream }
 const socketBufferBytes = 256 << 10
 
 // Close ends the stream as ztunnel does when the application closes its socket.
-// The peer sees a half-close. The stream is reset only when a write to the
-// socket fails, which the first one after the close does not.
+// The peer sees a half-close, and then CONNECT_ERROR if it sends more.
 func (t Tunnel) Close() error {
 	t.conn.mu.Lock()
 	defer t.conn.mu.Unlock()
@@ -35,7 +34,7 @@ func (t Tunnel) Close() error {
 	t.readableCond.Broadcast()
 	_ = t.closeWriteLocked() // fails only if the stream has already ended
 	if t.recvBuf.Len() > socketBufferBytes {
-		t.resetLocked(t.conn.dropCode())
+		t.resetLocked(http2.ErrCodeConnect)
 	}
 	t.discardUnreadLocked()
 	return nil
@@ -63,7 +62,13 @@ func (t Tunnel) Relay(app net.Conn) {
 	appEnded := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		abortOn(t.copy(app, t.Stream))
+		err := t.copy(app, t.Stream)
+		if isSocketReset(err) {
+			// In ztunnel, the reset races with what the application wrote before it.
+			// Here, the data always wins, so that tests can rely on it.
+			<-appEnded
+		}
+		abortOn(err)
 		if half, ok := app.(interface{ CloseWrite() error }); ok {
 			_ = half.CloseWrite()
 		}
@@ -84,12 +89,18 @@ func (t Tunnel) Relay(app net.Conn) {
 }
 
 // isAbort reports whether ztunnel ends both directions at once after a copy has
-// failed with err. It takes NO_ERROR, CANCEL and a broken pipe for a close.
+// failed with err. It takes NO_ERROR and CANCEL for a close.
 func isAbort(err error) bool {
 	if reset, ok := errors.AsType[*ResetError](err); ok {
 		return reset.IsAbort()
 	}
-	return errors.Is(err, syscall.ECONNRESET)
+	return isSocketReset(err)
+}
+
+// isSocketReset reports whether err means that the application has sent a TCP
+// reset. After its close, that shows as a broken pipe.
+func isSocketReset(err error) bool {
+	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // copy copies until either side ends or fails. Its buffer shrinks with the
