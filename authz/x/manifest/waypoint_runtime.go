@@ -119,10 +119,12 @@ func (r *manifestReader) recordLiveWaypointSource(n *documentNode) {
 	}
 }
 
-// render returns the pod that istiod deploys for g.
-func (w *waypointSources) render(g *waypointpod.Gateway, rootNamespace string) (waypointpod.Pod, error) {
+// render returns the pod that the istiod of s deploys for g.
+func (w *waypointSources) render(s *Set, g *waypointpod.Gateway) (waypointpod.Pod, error) {
+	rootNamespace := s.RootNamespace()
 	parameters := istio.Object{Namespace: g.Metadata.Namespace, Name: g.Spec.Infrastructure.ParametersRef.Name}
 	sources := waypointpod.Sources{
+		Version:       s.Mesh.Version,
 		MeshVariables: w.meshVariables,
 		RootNamespace: rootNamespace,
 		Parameters:    w.configMaps[parameters],
@@ -160,7 +162,7 @@ func (s *Set) waypointPods(key istio.Object) ([]waypointpod.Pod, error) {
 		return running, nil
 	}
 
-	rendered, err := sources.render(g, s.RootNamespace())
+	rendered, err := sources.render(s, g)
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +176,7 @@ func (s *Set) waypointPods(key istio.Object) ([]waypointpod.Pod, error) {
 
 	var before *waypointpod.Pod
 	if live := sources.live; live != nil && live.gateways[key] != nil {
-		pod, _ := live.render(live.gateways[key], s.RootNamespace()) // Live objects have an age.
+		pod, _ := live.render(s, live.gateways[key]) // Live objects have an age.
 		before = &pod
 	}
 	var pods []waypointpod.Pod
@@ -223,7 +225,7 @@ func (s *Set) readWaypointPods(key istio.Object) (query.Implementation, map[stri
 	if len(pods) == 0 {
 		// Only the settings of the mesh and the namespace are known.
 		g := &waypointpod.Gateway{Metadata: waypointpod.Metadata{Namespace: key.Namespace, Name: key.Name}}
-		pod, err := s.resources.waypointSources.render(g, s.RootNamespace())
+		pod, err := s.resources.waypointSources.render(s, g)
 		if err != nil {
 			return "", strictest, err
 		}

@@ -14,7 +14,7 @@ import (
 	"path"
 	"strings"
 
-	"sigs.k8s.io/yaml"
+	"go.yaml.in/yaml/v3"
 )
 
 const (
@@ -42,13 +42,13 @@ type Template struct {
 type container struct {
 	Name, Image string
 	Env         []variable
-	EnvFrom     []any
+	EnvFrom     []any `yaml:"envFrom"`
 }
 
 type variable struct {
 	Name, Value string
-	ValueFrom   any
-	Directive   string `json:"$patch"`
+	ValueFrom   any    `yaml:"valueFrom"`
+	Directive   string `json:"$patch" yaml:"$patch"`
 }
 
 // A Pod holds what selects a waypoint's proxy and configures it. Its maps are
@@ -64,6 +64,8 @@ type Pod struct {
 	env, annotated, inConfig map[string]string
 
 	hasEnvFrom bool
+	// annotationErr is set if the annotation with the ProxyConfig cannot be read.
+	annotationErr error
 }
 
 // Pod returns the pod that t describes.
@@ -75,7 +77,7 @@ func (p Pod) patched(t *Template) Pod {
 		p.AnnotatedImage = valueOf(image)
 	}
 	if config, ok := t.Metadata.Annotations[configAnnotation]; ok {
-		p.annotated = settingsInConfig(valueOf(config))
+		p.annotated, p.annotationErr = settingsInConfig(valueOf(config))
 	}
 
 	p.env = settingsIn(p.env) // a copy
@@ -88,7 +90,7 @@ func (p Pod) patched(t *Template) Pod {
 		for _, v := range c.Env {
 			switch {
 			case v.Name == configVariable:
-				p.inConfig = settingsInConfig(v.Value)
+				p.inConfig, _ = settingsInConfig(v.Value) // istiod generates it
 			case v.Directive == "delete":
 				delete(p.env, v.Name)
 			case !strings.HasPrefix(v.Name, SettingPrefix):
@@ -110,17 +112,19 @@ func valueOf(s *string) string {
 }
 
 // settingsInConfig returns the settings in text, a ProxyConfig in YAML or JSON.
-func settingsInConfig(text string) map[string]string {
+func settingsInConfig(text string) (map[string]string, error) {
 	if !strings.Contains(text, SettingPrefix) {
-		return nil
+		return nil, nil
 	}
 	var config struct {
-		ByJSONName  map[string]string `json:"proxyMetadata"`
-		ByProtoName map[string]string `json:"proxy_metadata"`
+		ByJSONName  map[string]string `yaml:"proxyMetadata"`
+		ByProtoName map[string]string `yaml:"proxy_metadata"`
 	}
-	// No proxy starts with an invalid value.
-	_ = yaml.Unmarshal([]byte(text), &config)
-	return settingsIn(config.ByProtoName, config.ByJSONName)
+	// The parser's message is left out, because it may quote a credential.
+	if yaml.Unmarshal([]byte(text), &config) != nil {
+		return nil, fmt.Errorf("correct the waypoint's annotation %s, which is not valid YAML or repeats a key", configAnnotation)
+	}
+	return settingsIn(config.ByProtoName, config.ByJSONName), nil
 }
 
 // settingsIn returns the settings among the given variables. Later maps take
@@ -139,29 +143,29 @@ func settingsIn(variables ...map[string]string) map[string]string {
 
 // Setting returns the value that the proxy in p uses for a GOWAYPOINT_ setting,
 // or "" if it is not set. It returns an error if the value may come from a
-// Secret or another object that the pod refers to.
+// Secret or another object that the pod refers to, or from an invalid annotation.
 func (p Pod) Setting(name string) (string, error) {
 	value, isInEnv := p.env[name]
 	if value == indirectValue || (p.hasEnvFrom && !isInEnv) {
 		return "", fmt.Errorf("give %s a value in the env of the waypoint's container, even an empty one, because valueFrom and envFrom are not read", name)
 	}
-	if value != "" {
-		return value, nil
+	if value == "" && p.annotationErr != nil {
+		return "", p.annotationErr
 	}
-	if value, ok := p.annotated[name]; ok {
-		return value, nil
-	}
-	return p.inConfig[name], nil
+	return p.Settings()[name], nil
 }
 
-// Settings returns the result of [Pod.Setting] for each setting that is known to
-// have a value.
+// Settings returns all the settings to which p itself gives a value. The value is
+// "" if it comes from valueFrom.
 func (p Pod) Settings() map[string]string {
-	all := settingsIn(p.inConfig, p.annotated, p.env)
-	for name := range all {
-		all[name], _ = p.Setting(name) // An unknown value is "".
+	isEmpty := func(_, value string) bool { return value == "" }
+	all := settingsIn(p.inConfig, p.annotated)
+	maps.DeleteFunc(all, isEmpty)
+	for name, value := range p.env {
+		if value != "" {
+			all[name] = strings.TrimPrefix(value, indirectValue)
+		}
 	}
-	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
 	return all
 }
 
@@ -171,8 +175,8 @@ func (p Pod) Reannotated(rendered Pod) Pod {
 	if p.AnnotatedImage != rendered.AnnotatedImage {
 		p.Image = rendered.Image
 	}
-	if len(rendered.annotated) > 0 {
-		p.annotated = rendered.annotated
+	if len(rendered.annotated) > 0 || rendered.annotationErr != nil {
+		p.annotated, p.annotationErr = rendered.annotated, rendered.annotationErr
 	}
 	return p
 }
@@ -188,6 +192,7 @@ func (p Pod) Updated(before, after Pod) Pod {
 	p.inConfig = withChanges(p.inConfig, before.inConfig, after.inConfig)
 	p.annotated = withChanges(p.annotated, before.annotated, after.annotated)
 	p.hasEnvFrom = p.hasEnvFrom || after.hasEnvFrom
+	p.annotationErr = cmp.Or(after.annotationErr, p.annotationErr)
 	return p
 }
 

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"sigs.k8s.io/yaml"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
 // This file follows istiod's deployment controller, with which
@@ -33,13 +35,16 @@ func (m *Metadata) String() string { return m.Namespace + "/" + m.Name }
 // A Gateway is a Gateway of the Kubernetes Gateway API.
 type Gateway struct {
 	Metadata Metadata
-	Spec     struct {
-		GatewayClassName string
-		Addresses        []struct{ Type string }
-		Infrastructure   struct {
-			Annotations   map[string]string
-			ParametersRef struct{ Name string }
-		}
+	Spec     GatewaySpec
+}
+
+// A GatewaySpec is the spec of a [Gateway].
+type GatewaySpec struct {
+	GatewayClassName string
+	Addresses        []struct{ Type string }
+	Infrastructure   struct {
+		Annotations   map[string]string
+		ParametersRef struct{ Name string }
 	}
 }
 
@@ -67,15 +72,25 @@ type ConfigMap struct {
 }
 
 // patch returns the patch for the pod template.
-func (c *ConfigMap) patch() *Template {
+func (c *ConfigMap) patch() (*Template, error) {
 	var deployment struct{ Spec struct{ Template Template } }
-	// istiod deploys nothing with an invalid patch, so that one sets nothing.
-	_ = yaml.Unmarshal([]byte(c.Data.Deployment), &deployment)
-	return &deployment.Spec.Template
+	if yaml.Unmarshal([]byte(c.Data.Deployment), &deployment) != nil {
+		return nil, fmt.Errorf("correct data.deployment in ConfigMap %s, which is not a valid patch or repeats a key", &c.Metadata)
+	}
+	return &deployment.Spec.Template, nil
+}
+
+// pod returns what c sets by itself, which is nothing if its patch is invalid.
+func (c *ConfigMap) pod() Pod {
+	patch, err := c.patch()
+	if err != nil {
+		return Pod{}
+	}
+	return patch.Pod()
 }
 
 // Image returns the image that c sets for the proxy, or "".
-func (c *ConfigMap) Image() string { return c.patch().Pod().Image }
+func (c *ConfigMap) Image() string { return c.pod().Image }
 
 // A ProxyConfig is Istio's resource of that name.
 type ProxyConfig struct {
@@ -89,6 +104,8 @@ type ProxyConfig struct {
 // Sources holds the objects, other than a Gateway, from which istiod generates
 // the Gateway's pods.
 type Sources struct {
+	// Version is the release of istiod. The default is the newest.
+	Version istio.Version
 	// MeshVariables is defaultConfig.proxyMetadata of the MeshConfig.
 	MeshVariables map[string]string
 	RootNamespace string
@@ -99,8 +116,9 @@ type Sources struct {
 	Parameters *ConfigMap
 }
 
-// Render returns the pod that istiod deploys for g. It returns an error if istiod
-// would take the oldest of several objects, and the choice is open and matters.
+// Render returns the pod that istiod deploys for g. It returns an error for an
+// invalid patch, and if istiod would take the oldest of several objects, and the
+// choice is open and matters.
 func (s *Sources) Render(g *Gateway) (Pod, error) {
 	variables, err := s.variablesFor(g)
 	if err != nil {
@@ -109,20 +127,28 @@ func (s *Sources) Render(g *Gateway) (Pod, error) {
 	pod := Pod{
 		AnnotatedImage: g.Metadata.Annotations[ImageAnnotation],
 		env:            variables,
-		annotated:      settingsInConfig(g.PodAnnotations()[configAnnotation]),
 		inConfig:       variables,
 	}
+	pod.annotated, pod.annotationErr = settingsInConfig(g.PodAnnotations()[configAnnotation])
 	// istiod ignores an image without a slash.
 	if strings.Contains(pod.AnnotatedImage, "/") {
 		pod.Image = pod.AnnotatedImage
 	}
 
+	if s.predates(patchesSince) {
+		return pod, nil
+	}
 	isForOtherClass := func(c *ConfigMap) bool { return c.Metadata.Labels[ClassLabel] != g.Spec.GatewayClassName }
 	defaults, err := ChooseDefaults(slices.DeleteFunc(slices.Clone(s.ClassDefaults), isForOtherClass))
 	for _, c := range []*ConfigMap{defaults, s.Parameters} {
-		if c != nil {
-			pod = pod.patched(c.patch())
+		if c == nil {
+			continue
 		}
+		patch, err := c.patch()
+		if err != nil {
+			return Pod{}, err
+		}
+		pod = pod.patched(patch)
 	}
 	return pod, err
 }
@@ -131,7 +157,7 @@ func (s *Sources) Render(g *Gateway) (Pod, error) {
 // defaults for one GatewayClass, or nil. Its errors are like those of [Sources.Render].
 func ChooseDefaults(all []*ConfigMap) (*ConfigMap, error) {
 	return oldest(all, func(a, b *ConfigMap) bool {
-		x, y := a.patch().Pod(), b.patch().Pod()
+		x, y := a.pod(), b.pod()
 		return x.Image == y.Image && maps.Equal(x.Settings(), y.Settings())
 	})
 }
@@ -146,25 +172,37 @@ func (s *Sources) variablesFor(g *Gateway) (map[string]string, error) {
 	haveSameSettings := func(a, b *ProxyConfig) bool {
 		return maps.Equal(settingsIn(a.Spec.EnvironmentVariables), settingsIn(b.Spec.EnvironmentVariables))
 	}
+	selectsFromRoot := func(c *ProxyConfig) bool { return selectsGateway(c) && !s.predates(istio.V132) }
 
-	// Each of these four levels overrides the previous one.
+	// Each level overrides the previous one.
 	variables := settingsIn(s.MeshVariables)
-	for _, applies := range []func(*ProxyConfig) bool{hasNoSelector, selectsGateway} {
-		for _, namespace := range []string{s.RootNamespace, g.Metadata.Namespace} {
-			all := slices.DeleteFunc(slices.Clone(s.ProxyConfigs), func(c *ProxyConfig) bool {
-				return c.Metadata.Namespace != namespace || !applies(c)
-			})
-			c, err := oldest(all, haveSameSettings)
-			if err != nil {
-				return nil, err
-			}
-			if c != nil {
-				variables = settingsIn(variables, c.Spec.EnvironmentVariables)
-			}
+	for _, level := range []struct {
+		namespace string
+		applies   func(*ProxyConfig) bool
+	}{
+		{s.RootNamespace, hasNoSelector},
+		{g.Metadata.Namespace, hasNoSelector},
+		{s.RootNamespace, selectsFromRoot},
+		{g.Metadata.Namespace, selectsGateway},
+	} {
+		all := slices.DeleteFunc(slices.Clone(s.ProxyConfigs), func(c *ProxyConfig) bool {
+			return c.Metadata.Namespace != level.namespace || !level.applies(c)
+		})
+		c, err := oldest(all, haveSameSettings)
+		if err != nil {
+			return nil, err
+		}
+		if c != nil {
+			variables = settingsIn(variables, c.Spec.EnvironmentVariables)
 		}
 	}
 	return variables, nil
 }
+
+// patchesSince is the first release that reads patches from ConfigMaps, 1.26.0.
+const patchesSince istio.Version = 26 << 8
+
+func (s *Sources) predates(v istio.Version) bool { return s.Version != istio.Newest && s.Version < v }
 
 // An object is one of which istiod uses only the oldest.
 type object interface {

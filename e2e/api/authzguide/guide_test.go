@@ -150,3 +150,14 @@ func TestLibraryNeedsNoFurtherModule(t *testing.T) {
 		}
 	}
 }
+
+// TestLibraryNeedsOneYAMLParser verifies that the packages that read files do not
+// bring in Kubernetes' parser, which the commands use.
+func TestLibraryNeedsOneYAMLParser(t *testing.T) {
+	modules := runCommand(t, "../../..", "go", "list", "-deps", "-f", "{{with .Module}}{{.Path}}{{end}}", "./authz/policyfile", "./authz/authztest")
+	for module := range strings.FieldsSeq(modules) {
+		if strings.Contains(module, "yaml") && module != "go.yaml.in/yaml/v3" {
+			t.Fatalf("the library needs the module %s, want no second YAML parser", module)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/waypointpod"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
@@ -43,29 +44,19 @@ func encode(o object) string {
 // configured.
 type Gateway struct {
 	Metadata struct {
-		Name, Namespace string
-		Annotations     map[string]string
-		ManagedFields   kubectl.ManagedFields
+		waypointpod.Metadata
+		ManagedFields kubectl.ManagedFields
 	}
-	Spec struct {
-		GatewayClassName string
-		Addresses        []address
-		Infrastructure   struct {
-			Annotations   map[string]string
-			ParametersRef struct{ Name string }
-		}
-	}
+	Spec waypointpod.GatewaySpec
 }
 
-type address struct{ Type string }
-
-// Managed reports whether istiod creates the Deployment of g. It does not if g
-// has several addresses, or one that is not an IP address. The Helm chart's
-// Gateways have a Hostname address.
-func (g *Gateway) Managed() bool {
-	all := g.Spec.Addresses
-	return len(all) == 0 || (len(all) == 1 && (all[0].Type == "" || all[0].Type == "IPAddress"))
+// ForPods returns g as the package waypointpod takes it.
+func (g *Gateway) ForPods() *waypointpod.Gateway {
+	return &waypointpod.Gateway{Metadata: g.Metadata.Metadata, Spec: g.Spec}
 }
+
+// Managed reports whether istiod creates the Deployment of g.
+func (g *Gateway) Managed() bool { return g.ForPods().IsManaged() }
 
 // PinCommand returns the command that makes the pods of g report the given
 // version and keeps their other settings. If istiod does not manage the pods,
@@ -77,14 +68,8 @@ func (g *Gateway) PinCommand(k kubectl.Command, version string) string {
 	return g.AnnotatePodsCommand(k, PinAnnotation, Pin(g.PodAnnotations()[PinAnnotation], version))
 }
 
-// PodAnnotations returns the annotations that istiod copies to the pods. If g has
-// infrastructure annotations, it copies no others.
-func (g *Gateway) PodAnnotations() map[string]string {
-	if annotations := g.Spec.Infrastructure.Annotations; annotations != nil {
-		return annotations
-	}
-	return g.Metadata.Annotations
-}
+// PodAnnotations returns the annotations that istiod copies to the pods.
+func (g *Gateway) PodAnnotations() map[string]string { return g.ForPods().PodAnnotations() }
 
 // gatewayResource has its group, because Istio and other projects also define a
 // resource named gateway.
