@@ -214,7 +214,7 @@ func TestPolicyStatus(t *testing.T) {
 		{name: "hint to use a waypoint", objects: second + p(onWaypoint("second")+denyPut), want: PolicyNotEnforced, text: findingid.EnrollmentCaution},
 		{name: "pod outside the mesh", objects: p(cartsPods+denyPort) + podYAML("cart", "istio.io/dataplane-mode: none"), want: PolicyNotEnforced, text: "outside the mesh"},
 		{name: "namespace-wide policy outside the mesh", objects: p(denyPort[2:]) + cartPod, replace: []string{ambient, ""}, want: PolicyNotEnforced},
-		{name: "empty selector", objects: p("selector: {}"+denyPort) + cartPod, want: PolicyNotEnforced, text: "empty selector"},
+		{name: "empty selector", objects: p("selector: {}"+denyPort) + cartPod, want: PolicyNotChecked, text: "empty selector"},
 		{name: "hidden client has a waypoint", objects: p(cartsPods+denyWeb) + cartPod + webWaypoint, want: PolicyNotEnforced, text: "ns/web"},
 		{
 			name: "exception for a namespace with another waypoint", objects: denyPods("notNamespaces: [shop, web]") + cartPod + webWaypoint,
