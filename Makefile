@@ -52,7 +52,7 @@ VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
 .PHONY: help env install-deps build demo test test-alone test-long race e2e fixture screenshot fuzz differential backends meshes sweep luajit mutants lab multicluster memory soak \
-	conformance gateway-api istio-tests istio-releases client-go record bench bench-full bench-short bench-authz \
+	conformance gateway-api istio-tests istio-releases newest-istio client-go record bench bench-full bench-short bench-authz \
 	lint lint-go lint-js lint-links lint-shell lint-source lint-workflows vulncheck outdated image release clean
 
 # `make help` lists these first, and the others under the "##@" line above them.
@@ -232,6 +232,9 @@ istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run OnReleases ./fake
 	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 GOWAYPOINT_LAB_ALL_STATES=1 go test -tags $(TAG),lab -count=1 -v -timeout 90m -run TestWaypoint ./lab
+
+newest-istio: ## Compare policies, the chart and the fixtures with the newest Istio release; option: ISTIO=v1.32.2
+	e2e/newest-istio.sh
 
 client-go: ## Build a program that imports the library beside five versions of client-go
 	cd e2e && go test -tags $(TAG),releases -count=1 -v -timeout 30m ./api/clientgo
