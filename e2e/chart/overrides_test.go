@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"reflect"
+	"strings"
 	"testing"
 
 	"sigs.k8s.io/yaml"
@@ -61,4 +62,34 @@ func unchangedValuePaths(path string, defaults, overrides any) (paths []string) 
 		return []string{path}
 	}
 	return nil
+}
+
+// TestRevocationListsAreMountedOnce verifies the mount for a renamed ConfigMap, and for values
+// that have a mount of their own.
+func TestRevocationListsAreMountedOnce(t *testing.T) {
+	const path = "/var/run/secrets/istio/crl"
+	own := func(name, mountPath string) string {
+		return "defaults: {volumes: [{name: " + name + ", configMap: {name: mine}}], volumeMounts: [{name: " + name + ", mountPath: " + mountPath + "}]}"
+	}
+	for values, want := range map[string]string{
+		"":                                   "istio-ca-crl",
+		"istio: {crlConfigMapName: renamed}": "renamed",
+		own("istio-ca-crl", path):            "mine",
+		own("crl", path+"/"):                 "mine",
+		own("other", path+"-other"):          "istio-ca-crl",
+	} {
+		_, rendered := mustRender(t, values+"\nwaypoints: [{name: waypoint, namespace: default}]")
+		pod := rendered.Deployments["default/waypoint"].Spec.Template.Spec
+		var got []string
+		for _, mount := range pod.Containers[0].VolumeMounts {
+			for _, volume := range pod.Volumes {
+				if strings.TrimSuffix(mount.MountPath, "/") == path && volume.Name == mount.Name {
+					got = append(got, volume.ConfigMap.Name)
+				}
+			}
+		}
+		if len(got) != 1 || got[0] != want {
+			t.Errorf("%q: the ConfigMaps at %s are %q, want only %s", values, path, got, want)
+		}
+	}
 }

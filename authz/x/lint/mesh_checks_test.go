@@ -255,7 +255,7 @@ func TestFindingsAboutEnforcement(t *testing.T) {
 		{corp + ambient + policy(onCartPods, local), foreign},
 		{corp + ambient + pod + policy(onCartPods, local), foreign},
 		{corp + ambient + policy(onCartPods, from("principals: [ns/a/sa/b]")), "error principal-form principals[0]"},
-		{corp + ambient + ingress + pod + policy("", local), "info gateways-too principals; " + foreign},
+		{corp + ambient + ingress + pod + policy("", local), "info gateways-too principals; warning foreign-domain-at-ztunnel principals[0]"},
 		{corp + ambient + ingress + policy(onEdgePods, local), ""},
 		{corp + ambient + policy(onIngress, local) + shopPolicy("q", onService+rules(local)), ""},
 		{corp + ambient + pod + policy(onLabels("app: mail"), local), "info selects-nothing selector"},

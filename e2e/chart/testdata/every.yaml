@@ -25,6 +25,7 @@ istio:
   network: east
   pilotCertProvider: custom
   trustBundleName: roots
+  crlConfigMapName: every-crl
   clusterTrustBundle: true
   platform: openshift
 dashboards:

@@ -166,6 +166,7 @@ spec:
           volumeMounts:
             - {name: workload-socket, mountPath: /var/run/secrets/workload-spiffe-uds}
             - {name: istiod-ca-cert, mountPath: /var/run/secrets/istio}
+            - {name: istio-ca-crl, mountPath: /var/run/secrets/istio/crl}
             - {name: istio-data, mountPath: /var/lib/istio/data}
             - {name: istio-envoy, mountPath: /etc/istio/proxy}
             - {name: istio-token, mountPath: /var/run/secrets/tokens}
@@ -202,6 +203,10 @@ spec:
         - configMap:
             name: istio-ca-root-cert
           name: istiod-ca-cert
+        - configMap:
+            name: istio-ca-crl
+            optional: true
+          name: istio-ca-crl
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -372,6 +377,7 @@ spec:
           volumeMounts:
             - {name: workload-socket, mountPath: /var/run/secrets/workload-spiffe-uds}
             - {name: istiod-ca-cert, mountPath: /var/run/secrets/istio}
+            - {name: istio-ca-crl, mountPath: /var/run/secrets/istio/crl}
             - {name: istio-data, mountPath: /var/lib/istio/data}
             - {name: istio-envoy, mountPath: /etc/istio/proxy}
             - {name: istio-token, mountPath: /var/run/secrets/tokens}
@@ -408,6 +414,10 @@ spec:
         - configMap:
             name: istio-ca-root-cert
           name: istiod-ca-cert
+        - configMap:
+            name: istio-ca-crl
+            optional: true
+          name: istio-ca-crl
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway

@@ -184,6 +184,7 @@ spec:
           volumeMounts:
             - {name: workload-socket, mountPath: /var/run/secrets/workload-spiffe-uds}
             - {name: istiod-ca-cert, mountPath: /var/run/secrets/istio}
+            - {name: istio-ca-crl, mountPath: /var/run/secrets/istio/crl}
             - {name: istio-data, mountPath: /var/lib/istio/data}
             - {name: istio-envoy, mountPath: /etc/istio/proxy}
             - {name: istio-token, mountPath: /var/run/secrets/tokens}
@@ -225,6 +226,10 @@ spec:
             - clusterTrustBundle:
                 name: istio.io:istiod-ca:root-cert
                 path: root-cert.pem
+        - configMap:
+            name: istio-ca-crl
+            optional: true
+          name: istio-ca-crl
         - configMap:
             name: extra-roots
           name: extra-roots

@@ -176,6 +176,7 @@ spec:
           volumeMounts:
             - {name: workload-socket, mountPath: /var/run/secrets/workload-spiffe-uds}
             - {name: istiod-ca-cert, mountPath: /var/run/secrets/istio}
+            - {name: istio-ca-crl, mountPath: /var/run/secrets/istio/crl}
             - {name: istio-data, mountPath: /var/lib/istio/data}
             - {name: istio-envoy, mountPath: /etc/istio/proxy}
             - {name: istio-token, mountPath: /var/run/secrets/tokens}
@@ -212,6 +213,10 @@ spec:
         - configMap:
             name: istio-ca-root-cert
           name: istiod-ca-cert
+        - configMap:
+            name: istio-ca-crl
+            optional: true
+          name: istio-ca-crl
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
