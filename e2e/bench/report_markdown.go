@@ -189,7 +189,8 @@ relays its xDS stream and its metrics.
 The keys are the defaults of a real mesh: RSA-2048 for the root and for Envoy, and ECDSA P-256 for gowaypoint and for
 the clients and pods, as in ztunnel. Keys affect only handshakes, which `+"`tls-new`"+` measures. Its two variants give
 both proxies the same kind of key. In all three, every connection has the same client certificate, whose chain
-gowaypoint verifies only once. These other settings differ from those of a real pod:
+gowaypoint verifies only once. Both proxies use the key exchange X25519MLKEM768, which ztunnel prefers. These other
+settings differ from those of a real pod:
 
 - gowaypoint has a pod's default memory limit of 1 GiB, to which it adapts. Envoy has no limit.
 - Neither proxy calls a CA, and the xDS stream has no TLS. In a pod, gowaypoint pays for both, as pilot-agent does for
