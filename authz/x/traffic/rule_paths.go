@@ -64,13 +64,16 @@ type ambiguousPath struct {
 // rulePaths returns the paths that a rule needs to allow the path of k, starting with its
 // policyPath. It returns nil if no rule should allow it.
 func (pg *PolicyGenerator) rulePaths(k requestKey) []string {
-	path := ambiguousPath{k.path, pg.keepsSlashes(k)}
+	return pg.pathsFor(ambiguousPath{k.path, pg.keepsSlashes(k)})
+}
+
+func (pg *PolicyGenerator) pathsFor(path ambiguousPath) []string {
 	if paths, ok := pg.ambiguousPaths[path]; ok {
 		return paths
 	}
-	readings, ok := pathnorm.Readings(k.path)
+	readings, ok := pathnorm.Readings(path.path)
 	if ok && len(readings) == 0 {
-		return []string{policyPath(k.path)}
+		return []string{policyPath(path.path)}
 	}
 	paths := pathsForReadings(path, readings)
 	if pg.ambiguousPaths == nil {
@@ -80,20 +83,6 @@ func (pg *PolicyGenerator) rulePaths(k requestKey) []string {
 		pg.ambiguousPaths[path] = paths
 	}
 	return paths
-}
-
-// keepsSlashes reports whether k has an escaped slash, and its waypoint lists its Service
-// for those.
-func (pg *PolicyGenerator) keepsSlashes(k requestKey) bool {
-	if pg.Mesh == nil || k.destination.usesSelector || !pathnorm.HasEscapedSlash(k.path) {
-		return false
-	}
-	s := pg.Mesh.Service(k.destination.Object)
-	if s == nil || s.Waypoint == nil {
-		return false
-	}
-	waypoint := pg.Mesh.WaypointRuntimeFor(*s.Waypoint, s.Object)
-	return waypoint.KeepsEscapedSlashes("")
 }
 
 // pathsForReadings is like rulePaths for a path that a backend may read in other ways.
@@ -107,8 +96,8 @@ func pathsForReadings(path ambiguousPath, readings []pathnorm.Reading) []string 
 		return paths
 	}
 	for _, r := range readings {
-		// The path that a hidden ".." leads to is what an attacker wants.
-		if !r.Climbs {
+		// The path that a hidden ".." or a decoded slash leads to is another operation.
+		if r.DropsParameters && !r.DecodesSlashes && !r.Climbs {
 			paths = appendOnce(paths, policyPath(r.Path))
 		}
 	}

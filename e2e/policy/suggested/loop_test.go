@@ -21,6 +21,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/redact"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -30,14 +31,14 @@ var pathPatterns = []string{
 	"/cart", "/cart/", "/Cart", "//cart", "/orders/ID", "/orders/ID/items", "/users/NAME", "/users/NAME/",
 	"/verify/JWT", "/verify/JWT/now", "/JWT", "/t-JWT", "/login?code=SECRET&next=%2Fcart", "/login?t=JWT",
 	"/cart;jsessionid=SECRET", "/orders/ID;jsessionid=SECRET", "/orders/ID/items;jsessionid=SECRET", "/shop;v=ID/cart",
-	"/reset/token=SECRET/now", "/reset/token=SECRET%2FSECRET/now", "/api/f%3Faccess_token=SECRET", "/api/g%3Fsig%3DSECRET/x",
+	"/reset/token=SECRET/now", "/api/f%3Faccess_token=SECRET", "/api/g%3Fsig%3DSECRET/x",
 	"/lake/region_key=NAME/latest", "/odata/Orders(OrderKey=ID)/Items",
 	"/projects/team%2FNAME", "/projects/team%2FNAME/issues/ID", "/users/NAME%2Ftokens", "/img/https:%2F%2Fcdn%2FNAME.png",
 	"/docs/NAME;.css", "/docs/a%20NAME", "/docs/NAME%5CNAME", "/docs/NAME%252FNAME", "/docs/./NAME", "/docs/NAME.",
 }
 
 // unsafePaths are served, but no rule should allow them.
-var unsafePaths = []string{"/public/..%2Fadmin", "/files/*"}
+var unsafePaths = []string{"/public/..%2Fadmin", "/files/*", "/reset/token=a%2Fb/now"}
 
 var clients = []string{"curl", "admin"}
 
@@ -190,7 +191,7 @@ func TestSuggestedPolicyPassesItsOwnTraffic(t *testing.T) {
 					t.Errorf("%s %s from %s: status %d, want 200", r.method, r.target, r.client, status)
 				}
 			}
-			for _, path := range append([]string{"/admin", "/healthz", "/shop/cart"}, unsafePaths...) {
+			for _, path := range append([]string{"/admin", "/healthz", "/shop/cart", "/projects/7/variables"}, unsafePaths...) {
 				for _, client := range clients {
 					if status := enforcing.send(request{"new", client, "GET", path, nil}); status != http.StatusForbidden {
 						t.Errorf("GET %s from %s: status %d, want 403", path, client, status)
@@ -245,7 +246,7 @@ func suggest(t *testing.T, binary, mesh string, requests []request, lines []stri
 		}
 		named := namedRequestPattern.FindStringSubmatch(problems)
 		i := slices.IndexFunc(requests, func(r request) bool {
-			return named != nil && slices.Equal(named[1:], []string{r.method, r.target, r.client})
+			return named != nil && slices.Equal(named[1:], []string{r.method, redact.MaskPath(r.target), r.client})
 		})
 		if code != 2 || i < 0 || lines[i] == "" || !slices.Contains(unsafePaths, requests[i].target) {
 			t.Fatalf("suggest exited with %d, want 0, or 2 for one of %q:\n%s", code, unsafePaths, problems)

@@ -23,7 +23,9 @@ func repeatedNames(pattern string) (paths []string) {
 }
 
 func TestSuggestWritesRulesForOddPaths(t *testing.T) {
+	const maskedSlash = "/reset/token=(redacted)%2F(redacted)/now"
 	mesh := waypointMesh()
+	listed := meshWithWaypoint(waypointWithSetting(gowaypointImage, "GOWAYPOINT_KEEP_ESCAPED_SLASHES", "shop/cart"))
 	rule := func(paths ...string) string {
 		return "paths:\n        - " + strings.Join(paths, "\n        - ") + "\n"
 	}
@@ -41,11 +43,21 @@ func TestSuggestWritesRulesForOddPaths(t *testing.T) {
 		},
 		{
 			"many escaped slashes", mesh, logOfPaths(repeatedNames("/projects/team%2FNAME/issues")...), "", exitOK,
-			rule(`"/projects/{*}/issues"`, `"/projects/{*}/{*}/issues"`),
+			"paths:\n        - \"/projects/team%2Fngg/issues\"\n",
 		},
 		{
-			"kept escaped slashes", meshWithWaypoint(waypointWithSetting(gowaypointImage, "GOWAYPOINT_KEEP_ESCAPED_SLASHES", "shop/cart")),
-			logOfPaths(repeatedNames("/projects/team%2FNAME/issues")...), "", exitOK, rule(`"/projects/{*}/issues"`),
+			"the way to a wildcard", mesh, logOfPaths(repeatedNames("/projects/team%2FNAME/issues")...), "", exitOK,
+			"spells 30 paths with an escaped slash, and denies other names; if the backend keeps %2F inside a segment, list the Service",
+		},
+		{
+			"an escaped slash before an ID", mesh, logOfPaths("/projects/team%2Fshop/issues/7"), "", exitOK,
+			rule(`"/projects/team%2Fshop/issues/{*}"`),
+		},
+		{"an escaped slash in a token", mesh, logOfPaths(maskedSlash), "", exitError, "list the Service in GOWAYPOINT_KEEP_ESCAPED_SLASHES"},
+		{"a kept slash in a token", listed, logOfPaths(maskedSlash), "", exitOK, rule(`"/reset/{*}/now"`)},
+		{
+			"kept escaped slashes", listed, logOfPaths(repeatedNames("/projects/team%2FNAME/issues")...), "", exitOK,
+			rule(`"/projects/{*}/issues"`),
 		},
 		{"another spelling of another client's path", mesh, logOfPaths("/users/7", "/users/Admin") + fromBatch, "", exitOK, "- /users/Admin"},
 		{"a hidden dot segment", mesh, logOfPaths("/a", "/public/..%2Fadmin"), "", exitError, "(GET /public/..%2Fadmin from"},
