@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
@@ -47,6 +48,32 @@ esac`
 	testutil.NoError(t, err)
 	if set.Policy("shop", "own") == nil || unreadable.ExceptNamespace != "shop" {
 		t.Errorf("got %d policies and %+v, want the policy of shop and certain results for it", len(set.Policies), unreadable)
+	}
+}
+
+func TestReadPoliciesFindsSettingsOfWaypoint(t *testing.T) {
+	const (
+		gateway = `{"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": {"name": "shared", "namespace": "infra"},
+"spec": {"gatewayClassName": "istio-waypoint", "listeners": [{"name": "mesh", "port": 15008, "protocol": "HBONE"}]}}`
+		// istiod writes what a ProxyConfig sets into the pod.
+		pods = `{"items": [{"apiVersion": "v1", "kind": "Pod", "status": {"phase": "Running"},
+"metadata": {"name": "shared-1", "namespace": "infra", "labels": {"gateway.networking.k8s.io/gateway-name": "shared"}},
+"spec": {"containers": [{"name": "istio-proxy", "image": "a/gowaypoint:1",
+"env": [{"name": "GOWAYPOINT_KEEP_ESCAPED_SLASHES", "value": "shop/npm"}]}]}}]}`
+	)
+	script := `case "$*" in
+*gateways*) echo '` + gateway + `' ;;
+*"pods -n infra"*) echo '` + pods + `' ;;
+*) echo '{"apiVersion": "v1", "kind": "List", "items": []}' ;;
+esac`
+	for _, own := range []string{"infra", "shop"} {
+		c := KubeCluster{Kubectl: kubectltest.Script(t, script), UserNamespace: own, istio: &installation.Istio{}}
+		set, _, _, err := c.ReadPolicies(t.Context(), "infra")
+		testutil.NoError(t, err)
+		runtime := set.WaypointRuntime(manifest.GatewayObject("infra", "shared"))
+		if got := fmt.Sprint(runtime.KeepEscapedSlashes); got != "[shop/npm]" {
+			t.Errorf("for namespace %s, the waypoint lists %s, want [shop/npm]", own, got)
+		}
 	}
 }
 

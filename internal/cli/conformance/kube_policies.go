@@ -63,6 +63,9 @@ func (c *KubeCluster) ReadPolicies(
 	}
 	r.readMeshConfig(ctx)
 	pods := r.readPods(ctx, own)
+	if own != namespace {
+		pods = append(pods, r.readGatewayPods(ctx, namespace)...)
+	}
 	var sources []manifest.SourceFile
 	for i, o := range r.objects {
 		sources = append(sources, manifest.SourceFile{Name: fmt.Sprintf("cluster-%d.json", i), Data: o})
@@ -156,6 +159,17 @@ func (r *policyReader) readMeshConfig(ctx context.Context) {
 		istio.TrustDomain))
 }
 
+// readGatewayPods returns the pods of the Gateways in namespace. They show a waypoint's
+// settings, whether a ProxyConfig, a patch or a chart has set them.
+func (r *policyReader) readGatewayPods(ctx context.Context, namespace string) (all [][]byte) {
+	var list struct{ Items []json.RawMessage }
+	if err := r.Kubectl.Get(ctx, &list, "pods", "-n", namespace, "-l", manifest.GatewayNameLabel); err != nil {
+		r.notes = append(r.notes, fmt.Sprintf("%v; assuming that only its Gateway and the mesh configuration change the waypoint's settings", err))
+		return nil
+	}
+	return activePods(list.Items)
+}
+
 // redirectionAnnotation marks the pods that istio-cni has enrolled in the mesh.
 const redirectionAnnotation = "ambient.istio.io/redirection"
 
@@ -168,7 +182,12 @@ func (r *policyReader) readPods(ctx context.Context, namespace string) (all [][]
 	}
 	extent := manifest.Extent{Kind: manifest.KindWorkload, Namespace: namespace}
 	r.coverage.Complete = append(r.coverage.Complete, extent)
-	for _, text := range list.Items {
+	return activePods(list.Items)
+}
+
+// activePods returns the pods among items that have not ended, as the policy tools read them.
+func activePods(items []json.RawMessage) (all [][]byte) {
+	for _, text := range items {
 		var pod replicas.Pod
 		if err := json.Unmarshal(text, &pod); err != nil {
 			continue
