@@ -5,6 +5,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // This file applies the settings of package proxysetting.
@@ -40,6 +41,24 @@ func (e *exchange) isFromGateway() bool {
 	}
 	workload = px.LookupClient(e.x.Conn.RemoteAddr.Addr().Unmap(), identity)
 	return workload != nil && workload.IsGateway
+}
+
+// removeUntrustedHeaders removes the named headers from the request of a peer that the list
+// omits. It keeps them for the policies, because Envoy's would deny the request for them.
+func (e *exchange) removeUntrustedHeaders(names header.IDSet) {
+	fields := &e.fwd.req.Fields
+	if !fields.HasAny(names) {
+		return
+	}
+	if e.x.UntrustedHeaders == nil {
+		e.x.UntrustedHeaders = new(header.Fields)
+	}
+	for _, f := range fields.All() {
+		if names.Has(f.WellKnownID) {
+			e.x.UntrustedHeaders.AppendByID(f.WellKnownID, f.Value)
+		}
+	}
+	fields.DelFunc(func(f *header.Field) bool { return names.Has(f.WellKnownID) })
 }
 
 // keepsEscapedSlashes reports whether the user has listed the Service that chain serves.

@@ -143,6 +143,7 @@ func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 		Route:                 e.recheck.route,
 		ForwardedByNonGateway: e.x.ForwardedByNonGateway,
 		UntrustedClientAddr:   e.x.UntrustedClientAddr,
+		UntrustedHeaders:      e.x.UntrustedHeaders,
 		IgnorePathParameters:  e.x.IgnorePathParameters,
 		KeepEscapedSlashes:    e.x.KeepEscapedSlashes,
 		HoldNotice:            current.HoldNotice,

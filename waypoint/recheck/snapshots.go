@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -132,6 +133,7 @@ type FixedAttributes struct {
 	// The remaining fields are those of [filter.Exchange].
 	ForwardedByNonGateway bool
 	UntrustedClientAddr   netip.Addr
+	UntrustedHeaders      *header.Fields
 	IgnorePathParameters  bool
 	KeepEscapedSlashes    bool
 	HoldNotice            string
@@ -169,6 +171,7 @@ func (s *Snapshots) exchange(stages int, fixed FixedAttributes) *filter.Exchange
 		Metadata:              at.dynamicMetadata,
 		State:                 at.filterState,
 		UntrustedClientAddr:   fixed.UntrustedClientAddr,
+		UntrustedHeaders:      fixed.UntrustedHeaders,
 		ForwardedByNonGateway: fixed.ForwardedByNonGateway,
 		IgnorePathParameters:  fixed.IgnorePathParameters,
 		KeepEscapedSlashes:    fixed.KeepEscapedSlashes,

@@ -31,7 +31,7 @@ func (f *httpFilter) denies(x *filter.Exchange) bool {
 	}
 	a := newHTTPRequestAttributes(x)
 	defer a.release()
-	return !authorizeSNIForms(p.Enforced, &a.authzRequest).Allowed
+	return !a.decide(p.Enforced).Allowed
 }
 
 // withHoldNotice completes the reason of the denial t if x uses an earlier version

@@ -39,7 +39,7 @@ func (f *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 		a = newConnQuery(x.Conn)
 	}
 	defer a.release()
-	d := authorizeSNIForms(f.Enforced, &a.authzRequest)
+	d := a.decide(f.Enforced)
 	if a.wasRouteMetadataRead || (stale && a.readMutable) {
 		return nil, false
 	}

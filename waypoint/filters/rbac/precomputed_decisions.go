@@ -129,7 +129,7 @@ func (t *policyDecisionTable) lookup(d *authz.Decision) *DecisionTelemetry {
 // and increments the counter for the resulting decision. It returns the
 // decision and the precomputed data for logging that decision.
 func (t *policyDecisionTable) evaluateCounted(a *requestAttributes) (authz.Decision, *DecisionTelemetry) {
-	d := authorizeSNIForms(t.policySet, &a.authzRequest)
+	d := a.decide(t.policySet)
 	v := t.lookup(&d)
 	v.counter.Inc()
 	return d, v

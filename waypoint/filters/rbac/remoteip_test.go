@@ -8,6 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // TestForgedXFFCannotBypassIPRules verifies that a client cannot get around
@@ -61,6 +62,37 @@ func TestForgedXFFCannotBypassIPRules(t *testing.T) {
 				t.Errorf("%s header, %s %s %s: allowed = %v, want %v", c.header, action, c.principal, c.address,
 					got, want)
 			}
+		}
+	}
+}
+
+// TestUntrustedHeaderOnlyRestricts verifies that a header of a caller that the list of gateways
+// omits can deny a request, as on Envoy, but cannot allow one.
+func TestUntrustedHeaderOnlyRestricts(t *testing.T) {
+	const (
+		present = `{"header":{"name":"x-envoy-external-address","string_match":{"prefix":"203."}}}`
+		absent  = `{"not_id":` + present + `}`
+		other   = `{"header":{"name":"x-tenant","string_match":{"exact":"shop"}}}`
+	)
+	for _, c := range []struct {
+		action, principal string
+		want              bool
+	}{
+		{"DENY", present, false},
+		{"DENY", absent, false},
+		{"ALLOW", present, false},
+		{"ALLOW", absent, false},
+		{"ALLOW", other, true},
+	} {
+		f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON(c.action, "p", matchAnyJSON, c.principal)+`}`)
+		x := filtertest.New("GET", "/", "x-tenant: shop")
+		x.UntrustedHeaders = new(header.Fields)
+		x.UntrustedHeaders.AppendByID(header.XEnvoyExternalAddress, "203.0.113.7")
+		if denial, _ := f.(filter.Reevaluator).Reevaluate(x, false); (denial == nil) != c.want {
+			t.Errorf("%s %s: an open request is allowed = %t, want %t", c.action, c.principal, denial == nil, c.want)
+		}
+		if got := f.Request(x) == filter.Continue; got != c.want {
+			t.Errorf("%s %s: allowed = %t, want %t", c.action, c.principal, got, c.want)
 		}
 	}
 }
