@@ -10,13 +10,14 @@ func TrimScheme(identity string) string { return strings.TrimPrefix(identity, Sc
 
 // MatchesAny reports whether identity, a URI that starts with "spiffe://", matches one
 // of patterns. They have the syntax of an AuthorizationPolicy's principals, so each may
-// begin or end with "*". MatchesAny does not allocate.
+// begin or end with "*". They may also have that scheme. MatchesAny does not allocate.
 func MatchesAny(patterns []string, identity string) bool {
 	name, ok := strings.CutPrefix(identity, Scheme)
 	if !ok || name == "" {
 		return false
 	}
 	for _, pattern := range patterns {
+		pattern = TrimScheme(pattern)
 		prefix, isPrefix := strings.CutSuffix(pattern, "*")
 		suffix, isSuffix := strings.CutPrefix(pattern, "*")
 		switch {

@@ -29,7 +29,8 @@ func entries(text string) []string {
 }
 
 // ParseGateways parses the value of [TrustedGateways] into patterns for
-// [istioname.MatchesAny]. It returns nil if text has no entries.
+// [istioname.MatchesAny]. It returns nil if text has no entries. A pattern keeps the
+// scheme "spiffe://", so that the aliases of a trust domain are not expanded in it.
 //
 // It returns an error for each entry that can match no identity that istiod issues.
 // Such an entry stays in the result, so that a mistake does not restore the default.
@@ -39,9 +40,8 @@ func ParseGateways(text string) (patterns []string, mistakes []error) {
 		return []string{NoGateway}, nil
 	}
 	for _, entry := range all {
-		pattern := istioname.TrimScheme(entry)
-		patterns = append(patterns, pattern)
-		if rule := brokenIdentityRule(pattern); rule != "" {
+		patterns = append(patterns, entry)
+		if rule := brokenIdentityRule(istioname.TrimScheme(entry)); rule != "" {
 			mistakes = append(mistakes, fmt.Errorf("invalid entry %q: %s", entry, rule))
 		}
 	}

@@ -16,7 +16,7 @@ func TestParseGateways(t *testing.T) {
 		"none":                          {"none"},
 		" None\n":                       {"none"},
 		a + "," + b:                     {a, b},
-		" spiffe://" + a + " ,, " + b:   {a, b},
+		" spiffe://" + a + " ,, " + b:   {"spiffe://" + a, b},
 		a + "\r\n" + b + "\r\n":         {a, b},
 		a + " " + b + ",":               {a, b},
 		"*,*/sa/gateway,prod/ns/a/sa/*": {"*", "*/sa/gateway", "prod/ns/a/sa/*"},

@@ -328,7 +328,7 @@ func TestLoadParsesTrustedGateways(t *testing.T) {
 		"GOWAYPOINT_TRUSTED_GATEWAYS=":     nil,
 		"GOWAYPOINT_TRUSTED_GATEWAYS=none": {"none"},
 		`PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_TRUSTED_GATEWAYS":"spiffe://a/ns/b/sa/c, a/ns/d/*"}}`: {
-			"a/ns/b/sa/c", "a/ns/d/*",
+			"spiffe://a/ns/b/sa/c", "a/ns/d/*",
 		},
 	} {
 		if b := loadWithEnv(t, env); !slices.Equal(b.TrustedGateways, want) {

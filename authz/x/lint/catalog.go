@@ -77,7 +77,7 @@ func AllRuleDefinitions() []RuleDefinition {
 		},
 		{
 			findingid.WaypointSetting, Warning,
-			"GOWAYPOINT_TRUSTED_GATEWAYS or GOWAYPOINT_KEEP_ESCAPED_SLASHES has an invalid entry",
+			"GOWAYPOINT_TRUSTED_GATEWAYS or GOWAYPOINT_KEEP_ESCAPED_SLASHES has an invalid entry, or one that matches another mesh",
 		},
 
 		{findingid.RequestPrincipalForm, Error, "a request principal does not have the form ISSUER/SUBJECT"},

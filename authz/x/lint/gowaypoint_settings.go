@@ -3,6 +3,7 @@ package lint
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
@@ -11,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/namedcallers"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 )
 
@@ -26,7 +28,26 @@ func (l *linter) checkGowaypointSettings() {
 		for _, mistake := range l.findSettingMistakes(waypoint) {
 			l.reportObject(waypoint, findingid.WaypointSetting, mistake, "correct the entry, which has no effect")
 		}
+		l.checkFederatedGateways(waypoint)
 		l.checkRoutesOfListedServices(waypoint)
+	}
+}
+
+// checkFederatedGateways reports the gateways that a waypoint trusts in more domains than
+// principals would match, because it cannot tell those of caCertificates from aliases.
+func (l *linter) checkFederatedGateways(waypoint istio.Object) {
+	federated := l.manifests.FederatedTrustDomains()
+	for _, identity := range l.manifests.WaypointRuntime(waypoint).TrustedGateways {
+		domain, account, _ := strings.Cut(identity, "/")
+		isExpanded := strings.Count(account, "/") == 3
+		if !isExpanded || !slices.Contains(federated, domain) {
+			continue
+		}
+		own := l.manifests.TrustDomains()[0] + "/" + account
+		l.reportObject(waypoint, findingid.WaypointSetting,
+			fmt.Sprintf("%s trusts both %s and %s, because the proxy takes the trust domains of caCertificates for aliases",
+				proxysetting.TrustedGateways, own, identity),
+			"replace the entry with the full SPIFFE ID of each gateway that you mean, such as "+istioname.Scheme+own)
 	}
 }
 

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -29,11 +30,17 @@ func applySettings(w *query.Waypoint, variables map[string]string, trustDomains 
 // acceptedTrustDomains returns [Set.TrustDomains], followed by the domains of
 // caCertificates. istiod sends a proxy all of them in one list.
 func (s *Set) acceptedTrustDomains() []string {
-	domains := s.TrustDomains()
+	return append(s.TrustDomains(), s.FederatedTrustDomains()...)
+}
+
+// FederatedTrustDomains returns the domains of caCertificates that are not among
+// [Set.TrustDomains].
+func (s *Set) FederatedTrustDomains() (domains []string) {
 	for _, root := range s.MeshConfig.GetCaCertificates() {
 		domains = append(domains, root.GetTrustDomains()...)
 	}
-	return domains
+	own := s.TrustDomains()
+	return slices.DeleteFunc(domains, func(domain string) bool { return slices.Contains(own, domain) })
 }
 
 // WaypointRuntimeFor is like [Set.WaypointRuntime] for the requests that waypoint gets for

@@ -245,7 +245,7 @@ func overlapsAny(patterns []string, pattern string) bool {
 // that an identity matches both.
 func overlaps(a, b string) bool {
 	matches := func(pattern, other string) bool {
-		return istioname.MatchesAny([]string{pattern}, istioname.Scheme+other)
+		return istioname.MatchesAny([]string{pattern}, istioname.Scheme+istioname.TrimScheme(other))
 	}
 	return matches(a, b) || matches(b, a)
 }

@@ -77,6 +77,15 @@ func TestCommandsReadListOfGateways(t *testing.T) {
 		all = append(all, commandCase{domain, files, check, code, "shop/p"})
 	}
 
+	// A full SPIFFE ID has no aliases, so it keeps a federated domain's gateway apart.
+	federation := strings.Replace(aliases, "trustDomainAliases: [old.example]", "caCertificates: [{pem: x, trustDomains: [partner.example]}]", 1)
+	for domain, code := range map[string]int{"example.org": exitOK, "partner.example": exitDenied} {
+		files := filesFromManifests(listing("spiffe://"+domain+"/ns/web/sa/front", office, federation))
+		all = append(all, commandCase{"full ID in " + domain, files, check, code, "shop/p"})
+	}
+	files := filesFromManifests(listing("cluster.local/ns/web/sa/front", office, federation))
+	all = append(all, commandCase{"federated domain", files, "lint m.yaml", exitDenied, "such as spiffe://example.org/ns/web/sa/front"})
+
 	// For a caller that the list omits, the proxy logs the caller's own address.
 	const line = `[2027-01-05T16:51:27.850Z] "GET / HTTP/1.1" 200 - via_upstream - "-" 0 0 1 1 "192.0.2.1, 198.51.100.7" "curl" "id" "cart" ` +
 		`"envoy://connect_originate/10.1.0.7:8080" inbound-vip|80|http|cart.shop.svc.cluster.local - 10.96.0.1:80 10.0.0.7:4000 - default`
