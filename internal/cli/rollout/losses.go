@@ -57,6 +57,7 @@ func (c *comparison) addLossesOf(m move, after objectSet, model *manifest.Set) {
 	case old == nil || next == nil:
 		addOnce(&c.NotChecked, "the settings of waypoints %s and %s, because a Gateway could not be read", m.from, m.to)
 	default:
+		c.noteProxyChange(old, next)
 		c.compareProxySettings(m, old, next)
 		c.comparePodSettings(m, old, next)
 		c.compareAttachments(m, old, next)
@@ -130,8 +131,11 @@ func (c *comparison) compareProxySettings(m move, old, next *kubeObject) {
 		// Envoy ignores gowaypoint's variables, and the version has its own check.
 		wasIgnored := strings.HasPrefix(name, "GOWAYPOINT_") && c.cluster.requestsEnvoy(old)
 		isLost := has[name] != had[name]
-		if name == proxysetting.KeepEscapedSlashes { // Envoy keeps them for every Service
+		switch name {
+		case proxysetting.KeepEscapedSlashes: // Envoy keeps them for every Service
 			isLost = !c.cluster.requestsEnvoy(next) && losesEscapedSlashes(m.destination, had[name], has[name])
+		case proxysetting.TrustedGateways: // Envoy trusts every caller, which noteProxyChange reports
+			isLost = isLost && !c.cluster.requestsEnvoy(next)
 		}
 		if isLost && !wasIgnored && name != envoyfilter.PinVariable {
 			c.addLoss(affectsResponses(name), "the setting "+name+" of waypoint "+m.from.String(), m,

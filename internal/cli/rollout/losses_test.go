@@ -83,7 +83,7 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 			name:    "Envoy ignores them",
 			gateway: withAnnotations(firstGateway, requestsOurs+","+trusted),
 			toEnvoy: true,
-			want:    Effects{Unsafe: []string{"the setting GOWAYPOINT_TRUSTED_GATEWAYS"}, Fixes: []string{"the same"}},
+			want:    Effects{ProxyChanges: []string{"from gowaypoint to Envoy at waypoint shop/cart-waypoint"}},
 		},
 		{
 			name:     "an existing waypoint would deny escaped slashes",
@@ -191,6 +191,9 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 		expectLine(t, c.name+": fixes", e.Fixes, strings.Join(c.want.Fixes, ""))
 		expectLine(t, c.name+": lost", e.Lost, strings.Join(c.want.Lost, ""))
 		expectLine(t, c.name+": not checked", e.NotChecked, strings.Join(c.want.NotChecked, ""))
+		if c.want.ProxyChanges != nil {
+			expectLine(t, c.name+": proxy", e.ProxyChanges, c.want.ProxyChanges[0])
+		}
 	}
 }
 
