@@ -169,6 +169,7 @@ var statusByGRPCCode = map[string]int{
 // recordResponse records the decision that resp shows, if it shows one.
 func (r *Result) recordResponse(resp *http.Response, body string) {
 	r.HTTPStatus = resp.StatusCode
+	r.isFromUpstream = resp.Header.Get("X-Envoy-Upstream-Service-Time") != ""
 	status := resp.StatusCode
 	if code := resp.Header.Get("Grpc-Status"); code != "" {
 		status = statusByGRPCCode[code]
@@ -187,7 +188,7 @@ func (r *Result) recordResponse(resp *http.Response, body string) {
 	isWronglyRejected := status == http.StatusUnauthorized && r.mustAuthenticate && r.ExpectAllowed
 	allowed := fmt.Sprintf("the request was allowed (status %d)", resp.StatusCode)
 	switch {
-	case resp.Header.Get("X-Envoy-Upstream-Service-Time") != "":
+	case r.isFromUpstream:
 		r.recordDecision(true, allowed)
 	case isDenied:
 		r.recordDecision(false, "the request was denied by a policy")

@@ -97,10 +97,14 @@ func (s *settingsCheck) checkJWT() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(pairs)) {
 		provider, expected := got.GetProviders()[name], pairs[name]
-		if difference := providerDifference(provider, want, expected); difference != "" {
+		rule := want.rules[expected]
+		switch difference := providerDifference(provider, want, expected); {
+		case difference != "":
 			s.differJWT("the waypoint has other %s for the issuer %q than its RequestAuthentication", difference, provider.GetIssuer())
-		} else if !hasInlineKeys(provider, want.rules[expected]) {
-			s.note("the keys of the issuer %q are fetched or hidden, and were not compared", provider.GetIssuer())
+		case rule.GetJwks() != "" && inlineKeys(provider) == redacted:
+			s.hiddenKeys = append(s.hiddenKeys, newHiddenKeySet(rule))
+		case !hasInlineKeys(provider, rule):
+			s.note("the keys of the issuer %q are fetched, and were not compared", provider.GetIssuer())
 		}
 	}
 	if len(extra)+len(missing) > 0 || want.config == nil {

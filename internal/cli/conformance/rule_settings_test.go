@@ -49,6 +49,8 @@ func TestJWTSettings(t *testing.T) {
 	const fetchedRule = `{issuer: login, audiences: [shop, cart], jwksUri: "https://login.example/keys"}`
 	const localKeys = `"localJwks":{"inlineString":"{\"keys\":[{\"kid\":\"fetched\"}]}"}`
 	fetched := rules(fetchedRule)
+	const loginKeys, hiddenKeys = `"{\"keys\":[{\"kid\":\"a\"},{\"kid\":\"b\"}]}"`, `"` + redacted + `"`
+	withSecret := edited(`{"kid":"a"},{"kid":"b"}`, `{"kty":"oct","k":"c2VjcmV0"}`)
 	runRuleTests(t, []ruleTest{
 		{name: "same", intended: login, loaded: login, want: proved()},
 		{name: "same on 1.24", intended: login, loaded: login, release: "1.24", want: proved()},
@@ -58,6 +60,11 @@ func TestJWTSettings(t *testing.T) {
 		{name: "missing filter", intended: login, want: different(`lacks a JWT rule for the issuer "login"`)},
 		{name: "stale audience", intended: login, loaded: edited("cart", "test"), want: different("other audiences")},
 		{name: "stale key", intended: login, loaded: edited(`"b"`, `"c"`), want: different("other keys")},
+		{
+			name: "hidden secret", intended: withSecret, loaded: login, replace: []string{loginKeys, hiddenKeys},
+			want: unchecked(`the dump hides the secret of the issuer "login"; to test it`),
+		},
+		{name: "hidden key that should be public", intended: login, loaded: login, replace: []string{loginKeys, hiddenKeys}, want: unchecked("other keys than HMAC")},
 		{name: "stale location", intended: login, loaded: edited("{", "{fromParams: [t], "), want: different("from_params")},
 		{name: "token no longer optional", intended: edited("{", "{presence: REQUIRED, "), loaded: login, want: different("require")},
 		{name: "exempt path", intended: login, loaded: login, replace: []string{`"prefix":"/"`, `"prefix":"/api"`}, want: different("require")},
