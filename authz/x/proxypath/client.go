@@ -239,7 +239,20 @@ func clientModes(set *manifest.Set, w *istio.Workload, o *Options) []istio.Mode 
 	if w.Mode == istio.ModeUnknown && o.AssumeEnforced {
 		return []istio.Mode{istio.Ambient}
 	}
-	return enrolledModes(set, w, o.DefaultPodMode)
+	if w.Mode != istio.NotInMesh || !set.MayBeLabeledToo(w.Namespace) {
+		return enrolledModes(set, w, o.DefaultPodMode)
+	}
+
+	// The option says how pods are enrolled, but not that these are.
+	modes := []istio.Mode{istio.NotInMesh}
+	isModeGiven := o.DefaultPodMode == istio.HasSidecar || o.DefaultPodMode == istio.Ambient
+	for _, label := range []istio.Mode{istio.HasSidecar, istio.Ambient} {
+		mode := set.PodTemplate(w).Mode(w.Labels, manifest.EnrollmentLabels(label))
+		if (!isModeGiven || label == o.DefaultPodMode) && !slices.Contains(modes, mode) {
+			modes = append(modes, mode)
+		}
+	}
+	return modes
 }
 
 // enrolledModes returns the modes that w may have if its Namespace is missing or

@@ -56,7 +56,8 @@ func (a *AuthzResultsByPath) describeMissingInput(set *manifest.Set, o Options) 
 	var missing []string
 	for _, namespace := range slices.Compact([]string{to.Namespace, podOf(o.ClientIdentity).Namespace}) {
 		_, known := set.NamespaceWaypoint(namespace)
-		if set.MayBeLabeled(namespace) || (!known && (namespace == to.Namespace || set.Workloads(namespace) != nil)) {
+		mayBeLabeled := set.MayBeLabeled(namespace) || set.MayBeLabeledToo(namespace)
+		if mayBeLabeled || (!known && (namespace == to.Namespace || set.Workloads(namespace) != nil)) {
 			missing = append(missing, "Namespace "+namespace+" with the labels that it has in the cluster")
 		}
 	}
