@@ -52,21 +52,30 @@ func shortestPeriod(all []fingerprint) []fingerprint {
 func DestinationPolicyFingerprint(
 	before, after PolicyRevision, o Options, isPolicyChanged func(policy string) bool,
 ) (key string, same bool, err error) {
-	old, err := newRevisionEvaluator(before, &o)
+	evaluators, err := newEvaluators(before, after, &o)
 	if err != nil {
 		return "", false, err
 	}
-	current, err := newRevisionEvaluator(after, &o)
-	if err != nil {
-		return "", false, err
+	key, same = fingerprintOfEdit(evaluators.Before, evaluators.After, &o, isPolicyChanged)
+	return key, same, nil
+}
+
+func newEvaluators(before, after PolicyRevision, o *Options) (evaluators Pair[*evaluator], err error) {
+	if evaluators.Before, err = newRevisionEvaluator(before, o); err == nil {
+		evaluators.After, err = newRevisionEvaluator(after, o)
 	}
+	return evaluators, err
+}
+
+// fingerprintOfEdit implements [DestinationPolicyFingerprint].
+func fingerprintOfEdit(old, current *evaluator, o *Options, isPolicyChanged func(string) bool) (key string, same bool) {
 	isChanged := func(p istio.Policy) bool { return isPolicyChanged(nameOf(&p).String()) }
-	same = old.fingerprint == current.fingerprint && !current.seesAccountChanges(&o) &&
+	same = old.fingerprint == current.fingerprint && !current.seesAccountChanges(o) &&
 		!slices.ContainsFunc(current.enforcedPolicies, isChanged)
 	both := joinFingerprints([]fingerprint{old.fingerprint, current.fingerprint})
 	triesReadings := o.TryReadings && current.mayRunGowaypoint()
 	digest := sha256.Sum256([]byte(both.proxies + both.policies + strconv.FormatBool(triesReadings)))
-	return hex.EncodeToString(digest[:]), same, nil
+	return hex.EncodeToString(digest[:]), same
 }
 
 // fingerprintOfProxies is equal for cases that have the same proxies with the same rules.

@@ -47,7 +47,7 @@ var irrelevantSettings = []struct {
 		},
 	},
 	{
-		reason:  "the comparison emulates one release of Istio, whichever image is deployed",
+		reason:  "the comparison emulates one release of Istio, and finds a change of proxy itself",
 		members: []string{"hub", "tag", "image", "imagePull*"},
 		fields:  []string{"sidecar.istio.io/proxyImage"},
 	},

@@ -24,12 +24,13 @@ func (ev *evaluator) mayRunGowaypoint() bool {
 }
 
 // tryNamedReadings adds the changes that only gowaypoint has, for the paths and hosts in
-// the edited rules.
+// the edited rules. It also records the restrictions that the edit may lift only there.
 func (pr *prover) tryNamedReadings() error {
 	if pr.settings.TCP || !pr.after.mayRunGowaypoint() {
 		return nil
 	}
-	rules := editedWaypointRules(pr.before.enforcedPolicies, pr.after.enforcedPolicies)
+	edited := editedWaypointRules(pr.before.enforcedPolicies, pr.after.enforcedPolicies)
+	rules := slices.Concat(edited.Before, edited.After)
 	if len(rules) == 0 {
 		return nil
 	}
@@ -37,16 +38,21 @@ func (pr *prover) tryNamedReadings() error {
 	if err != nil {
 		return err
 	}
-	var passing []solver.Formula // gowaypoint, too, denies what Envoy denies
+	var reaching, passing []solver.Formula // gowaypoint, too, denies what Envoy denies
 	for _, class := range classes {
-		var cases []solver.Formula
+		var reached, passed []solver.Formula
 		for _, one := range class.cases.After {
 			if len(one.Proxies) > 0 && one.Proxies[0].MayRunGowaypoint() {
-				cases = append(cases, pr.solver.And(one.When, one.Gate.Passes()))
+				reached = append(reached, one.When)
+				passed = append(passed, pr.solver.And(one.When, one.Gate.Passes()))
 			}
 		}
-		passing = append(passing, pr.solver.And(pr.solver.Or(cases...), pr.solver.Or(class.members...)))
+		members := pr.solver.Or(class.members...)
+		reaching = append(reaching, pr.solver.And(pr.solver.Or(reached...), members))
+		passing = append(passing, pr.solver.And(pr.solver.Or(passed...), members))
 	}
+	pr.found.report.liftedRestrictions = pr.findLiftedRestrictions(edited, pr.solver.Or(reaching...), pr.solver.Or(passing...))
+
 	for i := range rules {
 		for _, named := range pr.namedRequests(&rules[i]) {
 			for _, passes := range passing {
@@ -59,23 +65,32 @@ func (pr *prover) tryNamedReadings() error {
 	return nil
 }
 
-// editedWaypointRules returns the rules with targetRefs that only one of the lists has.
-func editedWaypointRules(before, after []istio.Policy) (edited []dnf.ExpandedRule) {
-	rules := Pair[[]dnf.ExpandedRule]{dnf.ExpandRules(before), dnf.ExpandRules(after)}
-	isEnforced := func(r *dnf.ExpandedRule) bool {
-		return len(manifest.TargetRefs(r.Policy())) > 0 && !manifest.IsDryRun(r.Policy())
+// waypointRules returns the rules of those policies that have targetRefs and are no dry run.
+func waypointRules(policies []istio.Policy) []dnf.ExpandedRule {
+	return slices.DeleteFunc(dnf.ExpandRules(policies), func(r dnf.ExpandedRule) bool {
+		return len(manifest.TargetRefs(r.Policy())) == 0 || manifest.IsDryRun(r.Policy())
+	})
+}
+
+// editedWaypointRules returns, for each of the lists, the [waypointRules] that the other lacks.
+func editedWaypointRules(before, after []istio.Policy) (edited Pair[[]dnf.ExpandedRule]) {
+	rules := Pair[[]dnf.ExpandedRule]{waypointRules(before), waypointRules(after)}
+	keyOf := func(r *dnf.ExpandedRule) string {
+		return r.Policy().Spec.GetProvider().GetName() + r.DeduplicationKey()
 	}
 	for side, own := range rules.all() {
 		known := map[string]bool{}
 		for _, r := range rules.at(side.other()) {
-			known[r.DeduplicationKey()] = known[r.DeduplicationKey()] || isEnforced(&r)
+			known[keyOf(&r)] = true
 		}
+		var onlyOwn []dnf.ExpandedRule
 		for _, r := range own {
-			if isEnforced(&r) && !known[r.DeduplicationKey()] {
-				known[r.DeduplicationKey()] = true
-				edited = append(edited, r)
+			if key := keyOf(&r); !known[key] {
+				known[key] = true
+				onlyOwn = append(onlyOwn, r)
 			}
 		}
+		edited.set(side, onlyOwn)
 	}
 	return edited
 }
@@ -85,10 +100,10 @@ func editedWaypointRules(before, after []istio.Policy) (edited []dnf.ExpandedRul
 func (pr *prover) namedRequests(r *dnf.ExpandedRule) (all []solver.Formula) {
 	attributes := map[dnf.AttributeKind]solver.Attribute{dnf.Path: solver.Path, dnf.Host: solver.Host}
 	for _, c := range r.Constraints {
-		attribute, hasReadings := attributes[c.Attribute.Kind]
-		if !hasReadings {
+		if !hasReadings(c) {
 			continue
 		}
+		attribute := attributes[c.Attribute.Kind]
 		others := slices.DeleteFunc(slices.Clone(r.Constraints), func(other dnf.Constraint) bool {
 			return other.Attribute == c.Attribute
 		})

@@ -7,9 +7,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// otherPatchReleases returns the patch releases of v's minor version in which ztunnel
+// OtherPatchReleases returns the patch releases of v's minor version in which ztunnel
 // would enforce a policy of sets differently than in v. It has one for each such change.
-func otherPatchReleases(v istio.Version, sets ...*manifest.Set) (others []istio.Version) {
+func OtherPatchReleases(v istio.Version, sets ...*manifest.Set) (others []istio.Version) {
 	for _, set := range sets {
 		domains := set.TrustDomains()
 		for i := range set.Policies {

@@ -139,19 +139,22 @@ func (e *edit) trafficAlone(destination istio.Object) []Traffic {
 	return trafficToAll(behind, e.before.Set, e.after.Set)
 }
 
-// maxMaskedNames is the number of destinations that fit in one message.
-const maxMaskedNames = 5
+// abbreviateNames joins as many names as fit in one message, and counts the rest.
+func abbreviateNames(names []string) string {
+	const limit = 5
+	list := strings.Join(names[:min(len(names), limit)], ", ")
+	if more := len(names) - limit; more > 0 {
+		list += fmt.Sprintf(" and %d more", more)
+	}
+	return list
+}
 
 // addMaskedChanges adds the result of [edit.findMaskedChanges].
 func (u *Uncompared) addMaskedChanges(e *edit, names []string) {
 	if len(names) == 0 || u.coversPolicies(e) {
 		return
 	}
-	list := strings.Join(names[:min(len(names), maxMaskedNames)], ", ")
-	if more := len(names) - maxMaskedNames; more > 0 {
-		list += fmt.Sprintf(" and %d more", more)
-	}
-	u.add("masked changes", "the edited policies alone would change decisions for "+list+
+	u.add("masked changes", "the edited policies alone would change decisions for "+abbreviateNames(names)+
 		`, but not with the rest of this input; run "waypoint authz lint", and add any missing waypoint or label, or use --cluster`, e.digest())
 }
 

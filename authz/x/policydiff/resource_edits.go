@@ -21,19 +21,51 @@ type ResourceOptions struct {
 // what the policies protect. It also names the other changed settings, except the
 // irrelevant ones. It disregards the destination in the options of before and after.
 func FindResourceEdits(before, after PolicyRevision, o ResourceOptions) (edits []UncomparedEdit, settings []string) {
-	e := &resourceEdits{
-		ResourceOptions: o,
-		before:          before,
-		after:           after,
-		renames:         Renames(before.Manifests, after.Manifests),
-		oldWorkloads:    workloadsByName(before.Manifests),
-	}
+	e := newResourceEdits(before, after, o)
 	edits, settings = e.classifySettings()
 	if len(after.Manifests.Policies) > 0 {
 		edits = slices.Concat(edits, e.findDetours(), e.relabeledNamespaces())
 	}
 	slices.SortFunc(edits, func(a, b UncomparedEdit) int { return cmp.Compare(a.Message, b.Message) })
 	return edits, settings
+}
+
+// DependentPolicies returns the policies of after whose effect on a logged request depends
+// on a changed setting in a way that evaluating this request does not show. It maps the
+// namespace and name of each to such a setting.
+func DependentPolicies(before, after PolicyRevision) map[istio.Object]string {
+	// The settings that Compare evaluates are then left out.
+	e := newResourceEdits(before, after, ResourceOptions{FoundChanges: true})
+	dependents := map[istio.Object]string{}
+	add := func(setting string, test policyTest) {
+		for _, p := range e.lastingPolicies() {
+			if test(p) {
+				dependents[istio.Object{Namespace: p.Namespace, Name: p.Name}] = setting
+			}
+		}
+	}
+	for _, c := range e.changedSettings() {
+		add(c.String(), e.dependents(&c))
+	}
+
+	// A proxy logs the normalized path, so a log does not show what less normalization leaves.
+	was, is := before.PathOptions, after.PathOptions
+	normalizesLess := (was.Normalize && !is.Normalize) || (was.MergeSlashes && !is.MergeSlashes) ||
+		(was.UnescapeSlashes && !is.UnescapeSlashes)
+	if normalizesLess {
+		add("the path normalization", testsPathValues)
+	}
+	return dependents
+}
+
+func newResourceEdits(before, after PolicyRevision, o ResourceOptions) *resourceEdits {
+	return &resourceEdits{
+		ResourceOptions: o,
+		before:          before,
+		after:           after,
+		renames:         Renames(before.Manifests, after.Manifests),
+		oldWorkloads:    workloadsByName(before.Manifests),
+	}
 }
 
 // A resourceEdits holds the arguments of [FindResourceEdits].

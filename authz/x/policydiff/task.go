@@ -22,6 +22,7 @@ type task struct {
 	unchanged        bool
 	droppedHosts     []string            // see [DroppedHosts]
 	dependsOnRelease []releaseDependency // see [dependsOnRelease]
+	proxyChanges     []proxyChange       // see [findProxyChanges]
 	err              error               // why the destination cannot be compared
 }
 
@@ -105,10 +106,18 @@ func (b *taskBuilder) tasksFor(name string, role taskRole) (tasks []*task) {
 
 // findProxies fills in the fields of t that depend on the proxies in front of its
 // destination, which is old in the old revision.
-func (b *taskBuilder) findProxies(t *task, old istio.Object) (err error) {
+func (b *taskBuilder) findProxies(t *task, old istio.Object) error {
 	o := t.traffic.Options
-	t.fingerprint, t.unchanged, err = DestinationPolicyFingerprint(t.before, t.after, o, b.isPolicyChanged)
-	err = cmp.Or(err, b.conflictError(t.destination.Object))
+	evaluators, err := newEvaluators(t.before, t.after, &o)
+	if err != nil {
+		return err
+	}
+	t.fingerprint, t.unchanged = fingerprintOfEdit(evaluators.Before, evaluators.After, &o, b.isPolicyChanged)
+	if existsInBoth := !t.before.Absent && !t.after.Absent; existsInBoth && o.TryReadings {
+		t.proxyChanges = findProxyChanges(evaluators.Before, evaluators.After)
+	}
+
+	err = b.conflictError(t.destination.Object)
 	if err == nil && old.Kind == "ServiceEntry" {
 		t.droppedHosts, err = DroppedHosts(t.before, t.after, o)
 	}
@@ -137,7 +146,7 @@ func (b *taskBuilder) trafficTo(destination istio.Object) []Traffic {
 		o.Workloads = b.workloads
 		o.FindBypasses = true
 		o.NameValues = !b.onlyAdditions
-		o.TryReadings = !b.onlyAdditions && b.whole == nil
+		o.TryReadings = b.tryReadings
 		o.AssumeTokens = !b.onlyAdditions && !b.options.FromCluster
 		o.CountCoverage = b.options.CountCoverage
 		o.MaxRequests = b.options.MaxRequests

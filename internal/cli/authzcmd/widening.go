@@ -27,15 +27,16 @@ func (w widening) String() string {
 }
 
 // findWidening returns the requests that before denies and after allows, where
-// after only enforces more policies.
-func findWidening(before, after *manifest.Set) ([]widening, error) {
+// after only enforces more policies. If tryReadings is true, that includes
+// the requests that only gowaypoint denies, where it may run.
+func findWidening(before, after *manifest.Set, tryReadings bool) ([]widening, error) {
 	// A first ALLOW policy can only deny more.
 	if !slices.ContainsFunc(before.Policies, func(p manifest.Policy) bool {
 		return p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_ALLOW && !manifest.IsDryRun(&p.Policy)
 	}) {
 		return nil, nil
 	}
-	found, err := policydiff.CompareAdditions(before, after)
+	found, err := policydiff.CompareAdditions(before, after, tryReadings)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +86,8 @@ func withoutWidening(
 		if err != nil {
 			return nil, err
 		}
-		widened, err := findWidening(pg.Mesh, suggested)
+		// The logged paths were served, so they open nothing on the proxy that logged them.
+		widened, err := findWidening(pg.Mesh, suggested, false)
 		if err != nil || len(widened) == 0 {
 			return policies, err
 		}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const leastPrivilegeMesh = `apiVersion: v1
@@ -114,5 +116,25 @@ func TestIncompleteCallsFileIsAnError(t *testing.T) {
 		calls := tempFile(t, "calls.jsonl", text)
 		expectAuthzOutput(t, 2, want, "suggest", calls)
 		expectAuthzOutput(t, 2, want, "replay", "-f", mesh, "-o", "json", calls)
+	}
+}
+
+// TestReadyPredictsTheProxy adds a grant for a path that Envoy allows already. gowaypoint
+// takes it for a spelling of the exception.
+func TestReadyPredictsTheProxy(t *testing.T) {
+	const opens = "enforcing would allow what is denied today"
+	prometheus, _ := emptyPrometheus(t)
+	on := func(image string) map[string]string {
+		return filesFromManifests(meshWithWaypoint(waypointWithImage(image),
+			allowRulesYAML("today", cartTargetRef, operationRule("notPaths: [/admin]")),
+			asDryRun(allowRulesYAML("next", cartTargetRef, operationRule("paths: [/Admin]")))))
+	}
+	for image, isWider := range map[string]bool{gowaypointImage: true, "": false} {
+		t.Chdir(t.TempDir())
+		testutil.WriteFile(t, "m.yaml", on(image)["m.yaml"])
+		out, _ := runForStdout(t, strings.Fields("ready m.yaml"+prometheus)...)
+		if strings.Contains(out, opens) != isWider {
+			t.Errorf("with the image %q, ready reports a widening: %t, want %t:\n%s", image, !isWider, isWider, out)
+		}
 	}
 }
