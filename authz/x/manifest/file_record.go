@@ -81,7 +81,7 @@ func (p *deploymentPlanner) leftOutReason(f *foundFile) (reason string, certain 
 	}
 	// A kustomization can use a chart without listing its files.
 	if chart := enclosingChart(f.name); chart != "" && !f.outside && !p.isDisabled(path) {
-		return "is part of a Helm chart; " + p.helmStep(chart), chartOf(f.name) == ""
+		return "is part of a Helm chart; " + p.helmStep(chart, p.options.Namespace), chartOf(f.name) == ""
 	}
 	owner := p.owner(path)
 	isSibling := false
@@ -183,7 +183,7 @@ func (r *manifestReader) unreadPoliciesReason(file string, text []byte) string {
 // otherFileReason says why file, which holds text, is not evaluated, and what to do.
 func (r *manifestReader) otherFileReason(file string, text []byte) string {
 	if chart := r.meshFiles.chartFor(file, text); chart != "" {
-		return "configures a Helm chart; " + r.helmStep(chart)
+		return "configures a Helm chart; " + r.helmStep(chart, r.options.Namespace)
 	}
 	return "is not a manifest; " + r.reviewStep(file)
 }

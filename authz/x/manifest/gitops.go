@@ -276,7 +276,7 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		// The chart's templates are reported by themselves.
 		a.recursive = true
 		understood = append(slices.Clip(understood), "helm")
-		a.source.step = p.helmStep(a.target.name)
+		a.source.step = p.helmStep(a.target.name, p.options.Namespace)
 		if values := source.memberValue("helm"); values != nil {
 			a.unevaluated = append(a.unevaluated, unevaluatedField{
 				line:       values.line,

@@ -93,10 +93,10 @@ func enclosingChart(file string) string {
 func (r *manifestReader) templateReason(file string) string {
 	chart := enclosingChart(file)
 	if isPackagedChart(file) {
-		return "is a packaged Helm chart; " + r.helmStep(cmp.Or(chart, file))
+		return "is a packaged Helm chart; " + r.helmStep(cmp.Or(chart, file), r.options.Namespace)
 	}
 	if chart != "" {
-		return "is a Helm template; " + r.helmStep(chart)
+		return "is a Helm template; " + r.helmStep(chart, r.options.Namespace)
 	}
 	return "is a template; " + r.renderStep("", file)
 }

@@ -1,7 +1,6 @@
 package manifest
 
 import (
-	"cmp"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -74,17 +73,13 @@ func (in inputDirs) substituteStep(file string, text []byte) string {
 	return in.replaceStep("the output of `envsubst < "+query.ShellPath(file)+"` (with the variables set)", file)
 }
 
-// helmStep says how to evaluate the releases of a chart. "helm template" leaves out
-// the release's namespace. The namespace field of a kustomization would add it, but
-// would also move the objects that name another one.
-func (in inputDirs) helmStep(chart string) string {
-	out := query.ShellPath(filepath.Join(cmp.Or(in.inputDirOf(chart), chart), "rendered"))
-	command := `r=RELEASE ns=NAMESPACE; d=` + out + `/$r; mkdir -p "$d"; ` +
-		`helm template $r ` + query.ShellPath(chart) + ` -n $ns > "$d/all.yaml"; ` +
-		`echo "{apiVersion: builtin, kind: NamespaceTransformer, metadata: {name: ns, namespace: $ns}, unsetOnly: true}" > "$d/ns.yaml"; ` +
-		`echo '{resources: [all.yaml], transformers: [ns.yaml]}' > "$d/kustomization.yaml"`
-	return "render each release, with its values, by `" + command + "`, then copy your plain manifests into " + out +
-		" and pass only that directory"
+// helmStep says how to evaluate a release of a chart. "helm template" leaves out the
+// release's namespace, so the command needs it too. namespace is the option of that name.
+func (in inputDirs) helmStep(chart, namespace string) string {
+	if namespace != defaultNamespace {
+		return in.renderStep("helm template -n "+query.ShellQuote(namespace)+" -f VALUES "+query.ShellPath(chart), chart)
+	}
+	return in.renderStep("helm template -n NAMESPACE -f VALUES "+query.ShellPath(chart), chart) + ", and name that namespace with -n"
 }
 
 // checkoutStep says why file has text in place of its content, and how to get that.

@@ -63,8 +63,8 @@ func TestValuesFileNamesItsOwnChart(t *testing.T) {
 		oneFile("m.yaml", sidecarMesh()))
 	const values, diff = "app: {account: b}", "diff a b"
 	runCommandCases(t, []commandCase{
-		{"below a chart", commit(charts, oneFile("one/env/dev.yaml", values)), diff, exitError, "helm template $r b/one"},
-		{"elsewhere", commit(charts, oneFile("env/dev.yaml", values)), diff, exitError, "helm template $r b/one"},
+		{"below a chart", commit(charts, oneFile("one/env/dev.yaml", values)), diff, exitError, "-f VALUES b/one"},
+		{"elsewhere", commit(charts, oneFile("env/dev.yaml", values)), diff, exitError, "-f VALUES b/one"},
 		{"below another chart", commit(charts, oneFile("two/values.yaml", "color: red")), diff + " -v", exitOK, "b/two/values.yaml"},
 	})
 }
@@ -90,7 +90,7 @@ func TestNextStepForSeveralCharts(t *testing.T) {
 	if err := c.Execute(); err == nil {
 		t.Error("check succeeded, want an indefinite result")
 	}
-	for _, want := range []string{"helm template $r one", "helm template $r two"} {
+	for _, want := range []string{"-f VALUES one", "-f VALUES two"} {
 		if strings.Count(out.String(), want) != 1 {
 			t.Errorf("check printed the following, want %q once:\n%s", want, &out)
 		}
@@ -118,7 +118,7 @@ func TestMissingServiceNamesItsChart(t *testing.T) {
 		files      map[string]string
 		wantSuffix string
 	}{
-		{"one chart", one, "pass only that directory"},
+		{"one chart", one, "name that namespace with -n"},
 		{"no Service in the chart", mergeFiles(other, chartFiles("one", deploymentTemplate)), "unrelated?"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

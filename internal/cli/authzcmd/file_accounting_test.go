@@ -173,7 +173,7 @@ func TestCheckWithFilesThatAreLeftOut(t *testing.T) {
 			exitError, "app.yaml"},
 		{"chart below a kustomization", mergeFiles(commented, map[string]string{
 			"base/charts/c/Chart.yaml": "apiVersion: v2\nname: c\n", "base/charts/c/templates/p.yaml": policyAsHelmTemplate,
-		}), "check . -o json" + checkAdmin, exitError, "helm template $r base/charts/c"},
+		}), "check . -o json" + checkAdmin, exitError, "-f VALUES base/charts/c"},
 		{"commented out", commented, "check ." + checkAdmin, exitOK, "ALLOW"},
 	})
 }

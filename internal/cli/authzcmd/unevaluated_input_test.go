@@ -105,12 +105,13 @@ func TestHelmRecipe(t *testing.T) {
 	out, _ := runForStdout(t, strings.Fields("check b -o json"+checkAdmin)...)
 	var result struct{ Warnings []string }
 	testutil.NoError(t, json.Unmarshal([]byte(out), &result))
-	steps := regexp.MustCompile("`r=RELEASE ns=NAMESPACE(.*)`").FindStringSubmatch(strings.Join(result.Warnings, "\n"))
-	if steps == nil {
+	step := regexp.MustCompile("output of `helm template -n NAMESPACE -f VALUES (.*)` to the input and pass (--exclude .*), and name that namespace with -n").
+		FindStringSubmatch(strings.Join(result.Warnings, "\n"))
+	if step == nil {
 		t.Fatalf("check printed no step:\n%s", out)
 	}
-	shell(".", "r=cart ns=shop"+steps[1]+"; cp b/manifests/* b/rendered")
-	if out, code := runForStdout(t, strings.Fields("check b/rendered"+checkAdmin)...); code != exitOK {
+	shell(".", "helm template cart "+step[1]+" > b/cart.yaml")
+	if out, code := runForStdout(t, strings.Fields("check b -n shop "+step[2]+checkAdmin)...); code != exitOK {
 		t.Errorf("check after the step: exit code %d, want %d:\n%s", code, exitOK, out)
 	}
 }
