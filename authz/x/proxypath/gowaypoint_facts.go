@@ -1,10 +1,10 @@
 package proxypath
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
@@ -19,25 +19,46 @@ const (
 	applicationRole = "application"
 )
 
-// ShowProxyStep says how the user can supply [WaypointProxy].
-const ShowProxyStep = "the waypoint's Gateway, with the annotation sidecar.istio.io/proxyImage if it runs gowaypoint"
-
 // withClientRole returns q with the field FromGateway, and whether the input shows its value.
 // That is not needed unless q is forwarded.
 func (e *Evaluator) withClientRole(o Options, q query.Query) (_ query.Query, isKnown bool) {
 	if !q.IsForwarded() {
 		return q, true
 	}
-	o.ClientIdentity = q.ClientIdentity
-	clients := classifyClient(e.Manifests, istio.Object{}, &o)
-	q.FromGateway = slices.ContainsFunc(clients, func(c client) bool { return c.isGateway })
-	if q.FromGateway || len(workloadsOf(e.Manifests, podOf(q.ClientIdentity))) > 0 {
+	role := e.roleOf(o, q.ClientIdentity)
+	q.FromGateway = role == gatewayRole
+	if role != "" {
 		return q, true
 	}
 	// A user who states the remote address of an unknown client takes it to be trusted.
 	q.FromGateway = q.RemoteIP.IsValid() && !q.RemoteIPIsClaimed
 	return q, q.FromGateway
 }
+
+// roleOf returns the [ClientRole] of the client with the given identity, or "" if the input
+// does not show it.
+func (e *Evaluator) roleOf(o Options, identity string) string {
+	key := clientRoleCacheKey{identity, o.ClientWorkload}
+	if role, known := e.clientRoles[key]; known {
+		return role
+	}
+
+	role := ""
+	o.ClientIdentity = identity
+	isGateway := func(c client) bool { return c.isGateway }
+	if slices.ContainsFunc(classifyClient(e.Manifests, istio.Object{}, &o), isGateway) {
+		role = gatewayRole
+	} else if len(workloadsOf(e.Manifests, podOf(identity))) > 0 {
+		role = applicationRole
+	}
+	if e.clientRoles == nil || len(e.clientRoles) >= maxCacheEntries {
+		e.clientRoles = map[clientRoleCacheKey]string{}
+	}
+	e.clientRoles[key] = role
+	return role
+}
+
+type clientRoleCacheKey struct{ identity, workload string }
 
 // mayRunGowaypoint reports whether gowaypoint decides at w under p, or would if the missing
 // implementation of w were gowaypoint.
@@ -49,9 +70,9 @@ func mayRunGowaypoint(w *query.Waypoint, p query.Prediction) bool {
 }
 
 // addGowaypointFacts adds the facts that q lacks at the waypoint w, whose policies have the
-// given constraints.
+// given tests. showProxy is the usual remedy if the proxy of w is not known.
 func (facts *MissingFacts) addGowaypointFacts(
-	w *query.Waypoint, tested []dnf.Constraint, q *query.Query, knowsRole bool,
+	w *query.Waypoint, tested *factTests, q *query.Query, knowsRole bool, showProxy string,
 ) {
 	if !mayRunGowaypoint(w, q.Prediction) {
 		return
@@ -62,19 +83,21 @@ func (facts *MissingFacts) addGowaypointFacts(
 		}
 	}
 	if !w.RunsGowaypoint(q.Prediction) {
-		choose(WaypointProxy, w.StepToShow, string(query.Envoy), string(query.Gowaypoint))
+		choose(WaypointProxy, cmp.Or(w.StepToShow, showProxy), string(query.Envoy), string(query.Gowaypoint))
 	}
-	isRemoteIP := func(c dnf.Constraint) bool { return c.Attribute.Kind == dnf.RemoteIP }
-	if !knowsRole && slices.ContainsFunc(tested, isRemoteIP) && w.TrustedGateways == nil {
-		choose(ClientRole, "", gatewayRole, applicationRole)
+	if !knowsRole && tested.testsRemoteIP && w.TrustedGateways == nil {
+		choose(ClientRole, stepToShowRole(q.ClientIdentity), gatewayRole, applicationRole)
 	}
 }
 
-// passesEnvoy reports whether a waypoint in a has policies, and is known to run Envoy.
-func (a *AuthzResultsByPath) passesEnvoy() bool {
-	return slices.ContainsFunc(slices.Concat(a.Results...), func(r ProxyResult) bool {
-		return r.runtime != nil && r.runtime.Implementation == query.Envoy && len(r.Rules.AuthzFilterChain) > 0
-	})
+// PassesEnvoy reports whether a waypoint in a has policies, and is known to run Envoy.
+func (a *AuthzResultsByPath) PassesEnvoy() bool {
+	for r := range a.allResults() {
+		if r.runtime != nil && r.runtime.Implementation == query.Envoy && len(r.Rules.AuthzFilterChain) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // maxExplainedClauses bounds the work of explaining one denial.

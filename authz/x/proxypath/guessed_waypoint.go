@@ -20,11 +20,6 @@ func (g WaypointGuess) Name() string { return g.Gateway.Namespace + "/" + g.Gate
 // other returns a value of the option Waypoint that no policy can target.
 func (g WaypointGuess) other() string { return g.Service.Namespace + "/(another)" }
 
-// NextStep says how the user can settle the guess.
-func (g WaypointGuess) NextStep() string {
-	return "to get a definite result, pass --waypoint " + g.Name() + ", or add the " + g.Service.Kind + " and its Namespace"
-}
-
 // guessedWaypoint returns the first waypoint in a that neither the options nor a label names.
 func (e *Evaluator) guessedWaypoint(a *AuthzResultsByPath, o Options) (WaypointGuess, bool) {
 	for _, results := range a.Results {

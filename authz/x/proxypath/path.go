@@ -222,6 +222,10 @@ type Proxy struct {
 	runtime *query.Waypoint
 }
 
+// Runtime returns what decides at p besides its policies, or nil if p is no waypoint. The
+// caller must not modify the result.
+func (p *Proxy) Runtime() *query.Waypoint { return p.runtime }
+
 // MayRunGowaypoint reports whether p is a waypoint that is not known to run Envoy.
 func (p *Proxy) MayRunGowaypoint() bool {
 	return p.runtime != nil && p.runtime.RunsGowaypoint(query.GowaypointUnlessShown)
@@ -232,7 +236,7 @@ func (p *Proxy) MayRunGowaypoint() bool {
 // rewritten the path, and behind a waypoint the client identity is that of the
 // waypoint.
 func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
-	q.IsTCPConnection = p.Target.TCP || p.Enforcer == istio.ByZtunnel
+	q.IsTCPConnection = p.seesOnlyTCP()
 	q.Port = p.Port
 	q.AtGateway = p.Enforcer == istio.ByGateway
 	q.ArriveAt(p.runtime)
@@ -252,6 +256,8 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	}
 	return q
 }
+
+func (p *Proxy) seesOnlyTCP() bool { return p.Target.TCP || p.Enforcer == istio.ByZtunnel }
 
 // podIP returns the address of the pod at which p receives q, if q has one.
 func (p *Proxy) podIP(q *query.Query) netip.Addr {

@@ -17,6 +17,8 @@ import (
 type Resolution struct {
 	// Query is the request whose decision to report. It may have facts that the caller's lacks.
 	Query query.Query
+	// AddsFacts is true if it does.
+	AddsFacts bool
 	// Result is the result for Query. [Evaluator.ResolveAt] leaves it nil.
 	Result *AuthzResultsByPath
 	// Doubt is nil if the decision for Query holds whatever the missing facts are.
@@ -32,13 +34,13 @@ type Resolution struct {
 type Doubt struct {
 	// Facts lists the facts that decide. It is nil if Guess is set.
 	Facts []Fact
-	// Steps says how the user can supply those of the facts for which a command's usual
-	// advice does not apply to this input.
-	Steps map[Fact]string
 	// Guess is the waypoint without whose policies the request would be denied.
 	Guess *WaypointGuess
 	// Possibilities has an example of each outcome. For a guess, the first confirms it.
 	Possibilities []Possibility
+
+	steps      map[Fact]string // the remedies that only this input shows
+	hasCluster bool
 }
 
 // A Possibility is one way to settle a [Doubt].
@@ -80,7 +82,7 @@ func (e *Evaluator) Resolve(o Options, q query.Query, clientAddresses []netip.Ad
 	if err != nil || r.Doubt != nil {
 		return r, err
 	}
-	if q.Prediction != query.GowaypointEverywhere && r.Result.passesEnvoy() {
+	if !e.SkipSwitch && q.Prediction != query.GowaypointEverywhere && r.Result.PassesEnvoy() {
 		if err := r.compareWithGowaypoint(q, resolveQuery); err != nil {
 			return r, err
 		}
@@ -114,18 +116,18 @@ func (e *Evaluator) Resolve(o Options, q query.Query, clientAddresses []netip.Ad
 func (e *Evaluator) ResolveAt(
 	w *query.Waypoint, policies []istio.Policy, q query.Query, decide Decider,
 ) (Resolution, error) {
-	tested := constraintsOf(policies)
+	tested := newFactTests(constraintsOf(policies))
 	q.Prediction = query.EnvoyUnlessShown
 	q, knowsRole := e.withClientRole(Options{}, q)
 	resolveQuery := func(q query.Query) (Resolution, error) {
 		facts := findMissingFactsAt(w, tested, &q)
-		facts.addGowaypointFacts(w, tested, &q, knowsRole)
+		facts.addGowaypointFacts(w, tested, &q, knowsRole, showProxyOfDump)
 		asGiven, err := decide(q)
 		if err != nil {
 			return Resolution{}, err
 		}
 		r := Resolution{Query: q, outcome: asGiven}
-		_, err = r.tryFacts(facts, decide)
+		err = e.tryFacts(&r, facts, decide)
 		return r, err
 	}
 	r, err := resolveQuery(q)
@@ -155,50 +157,56 @@ func (e *Evaluator) resolveFacts(
 		return Resolution{}, err
 	}
 	facts := e.FindMissingFacts(asGiven, &q, clientAddresses)
-	for _, at := range slices.Concat(asGiven.Results...) {
+	for at := range asGiven.allResults() {
 		if len(at.Rules.AuthzFilterChain) > 0 {
-			facts.addGowaypointFacts(at.runtime, e.constraintsAt(&at), &q, knowsRole)
+			facts.addGowaypointFacts(at.runtime, e.testsAt(at), &q, knowsRole, stepToShowProxy(at.Proxy))
 		}
 	}
 	r := Resolution{Query: q, Result: asGiven, outcome: outcome(asGiven)}
-	addedFacts, err := r.tryFacts(facts, func(trial query.Query) (string, error) {
+	err = e.tryFacts(&r, facts, func(trial query.Query) (string, error) {
 		result, err := e.Evaluate(o, &trial)
 		if err != nil {
 			return "", err
 		}
 		return outcome(result), nil
 	})
-	if addedFacts {
+	if r.AddsFacts {
 		r.Result, err = e.Evaluate(o, &r.Query)
 	}
 	return r, err
 }
 
-// tryFacts decides r.Query with all values of facts, and sets r.Doubt if they matter. It
-// reports whether it has added values to r.Query.
-func (r *Resolution) tryFacts(facts MissingFacts, decide Decider) (addedFacts bool, err error) {
+// tryFacts decides r.Query with all values of facts, and sets r.Doubt if they matter.
+func (e *Evaluator) tryFacts(r *Resolution, facts MissingFacts, decide Decider) error {
 	if len(facts) == 0 {
-		return false, nil
+		return nil
 	}
 	var withFacts string
 	deciding, examples, err := facts.Try(r.Query, func(trial query.Query) (_ string, err error) {
+		// The request as given has been decided for Envoy. A log would repeat that for each line.
+		if isAsGiven := len(facts) == 1 && facts[0].Fact == WaypointProxy && trial.Prediction == r.Query.Prediction; isAsGiven {
+			withFacts = r.outcome
+			return withFacts, nil
+		}
 		withFacts, err = decide(trial)
 		return withFacts, err
 	})
 	if err != nil {
-		return false, err
+		return err
 	}
 	if deciding != nil {
 		r.Doubt = facts.doubt(r.Query, deciding, examples)
-		return false, nil
+		r.Doubt.hasCluster = e.Manifests.HasCluster()
+		return nil
 	}
 	// Any value will do, but a missing one may not: hosts: ["*"] does not match it.
 	if withFacts == r.outcome && !slices.ContainsFunc(facts, MissingFact.belongsInReport) {
-		return false, nil
+		return nil
 	}
 	r.Query = facts.Apply(r.Query, examples[0])
 	r.outcome = withFacts
-	return true, nil
+	r.AddsFacts = true
+	return nil
 }
 
 // belongsInReport reports whether an explanation would mislead without a value of f.
@@ -206,11 +214,11 @@ func (f MissingFact) belongsInReport() bool { return f.areReal || f.Fact == PodA
 
 // doubt describes the results of [MissingFacts.Try] for q.
 func (facts MissingFacts) doubt(q query.Query, deciding []int, examples [][]int) *Doubt {
-	d := &Doubt{Steps: map[Fact]string{}}
+	d := &Doubt{steps: map[Fact]string{}}
 	for _, i := range deciding {
 		d.Facts = append(d.Facts, facts[i].Fact)
 		if facts[i].step != "" {
-			d.Steps[facts[i].Fact] = facts[i].step
+			d.steps[facts[i].Fact] = facts[i].step
 		}
 	}
 	for _, example := range examples {

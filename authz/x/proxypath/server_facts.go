@@ -4,9 +4,7 @@ import (
 	"net/netip"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
 // FindMissingFactsAtServer is like [Evaluator.FindMissingFacts] for a server that enforces
@@ -14,21 +12,21 @@ import (
 func FindMissingFactsAtServer(
 	policies []istio.Policy, trustedProxies []netip.Prefix, q *query.Query,
 ) (facts MissingFacts) {
-	tested := constraintsOf(policies)
+	tested := newFactTests(constraintsOf(policies))
 	if q.Host == "" {
-		facts.add(Host, witness.Hosts(tested))
+		facts.add(Host, tested.hosts)
 	}
-	if addresses := sourceAddresses(tested, true, nil); !q.SourceIP.IsValid() && addresses != nil {
+	if addresses := tested.sourceAddresses(true, nil); !q.SourceIP.IsValid() && addresses != nil {
 		for _, proxies := range trustedProxies {
 			addresses = append(addresses, proxies.Addr().String())
 		}
 		facts.add(ClientAddress, addresses)
 	}
 	if !q.DestinationIP.IsValid() {
-		facts.add(DestinationAddress, formatAddresses(witness.Addresses(tested, dnf.DestinationIP)))
+		facts.add(DestinationAddress, formatAddresses(tested.destinationIPs))
 	}
 	if q.Port == 0 {
-		facts.add(Port, portsToTry(tested))
+		facts.add(Port, tested.ports)
 	}
 	return facts
 }

@@ -9,7 +9,6 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/redact"
 )
 
@@ -48,65 +47,30 @@ func (r *Replayer) decideThrough(waypoint string, e *LogEntry) (ReplayResult, er
 		return result, err
 	}
 	if r.masked == nil {
-		r.masked = newMaskedPathChecker(r.Manifests)
+		var specs []*securityv1beta1.AuthorizationPolicy
+		for i := range r.Manifests.Policies {
+			specs = append(specs, r.Manifests.Policies[i].Spec)
+		}
+		r.masked = newMaskedPathChecker(specs...)
 	}
 	doubtful := r.masked.doubtfulPatterns(e.Path)
 	if len(doubtful) == 0 && !r.masked.testsPathHeader {
 		return result, nil
 	}
-	masked := &maskedBasis{doubtful: doubtful}
-	if masked.best, err = r.assuming(doubtful, true).decideAsLogged(waypoint, e); err != nil {
+	best, err := r.assuming(doubtful, true).decideAsLogged(waypoint, e)
+	if err != nil {
 		return result, err
 	}
-	if masked.worst, err = r.assuming(doubtful, false).decideAsLogged(waypoint, e); err != nil {
+	worst, err := r.assuming(doubtful, false).decideAsLogged(waypoint, e)
+	if err != nil || result.Decision == Unknown || !best.differsFrom(&worst) {
 		return result, err
 	}
-	if !masked.best.differsFrom(&masked.worst) {
-		return result, nil
-	}
-	if result.Decision != Unknown {
-		result = ReplayResult{
-			Decision:        Unknown,
-			Explain:         constantStringFunc("part of the path that the log has masked"),
-			basis:           result.basis,
-			withoutWaypoint: result.withoutWaypoint,
-		}
-	}
-	result.masked = masked
-	return result, nil
-}
-
-// A maskedBasis holds what a result that depends on masked text was decided from.
-type maskedBasis struct {
-	// best and worst are the results if that text is the most and the least favorable.
-	best, worst ReplayResult
-	doubtful    []string // see [maskedPathChecker.doubtfulPatterns]
-}
-
-// extremes returns the best and the worst result for any masked text.
-func (r *ReplayResult) extremes() (best, worst *ReplayResult) {
-	if r.masked == nil {
-		return r, r
-	}
-	return &r.masked.best, &r.masked.worst
-}
-
-// testsOfMaskedText describes, in order, what the proxies compare with masked text.
-func (r *ReplayResult) testsOfMaskedText() (tests []string) {
-	if r.masked == nil {
-		return nil
-	}
-	for _, result := range slices.Concat(r.basis.bestCase.Results...) {
-		if result.RejectReason != "" {
-			continue
-		}
-		policies := r.basis.evaluator.splitPoliciesAt(&result, r.basis.doubted)
-		tests = append(tests, policies.pathHeaderTests...)
-		for _, value := range r.masked.doubtful {
-			tests = append(tests, policies.pathTests[value]...)
-		}
-	}
-	return sortedSet(tests)
+	return ReplayResult{
+		Decision:        Unknown,
+		Explain:         constantStringFunc("part of the path that the log has masked"),
+		bestCase:        result.bestCase,
+		withoutWaypoint: result.withoutWaypoint,
+	}, nil
 }
 
 // withJWTPrefix restores the start of the first masked part of path, if that was a JWT.
@@ -119,11 +83,11 @@ func withJWTPrefix(path string) string {
 	return before + redact.JWTPrefix + path[len(before):]
 }
 
-func newMaskedPathChecker(set *manifest.Set) *maskedPathChecker {
+func newMaskedPathChecker(specs ...*securityv1beta1.AuthorizationPolicy) *maskedPathChecker {
 	c := &maskedPathChecker{replayers: map[maskedCase]*Replayer{}}
 	seen := map[string]bool{}
-	for i := range set.Policies {
-		for _, list := range pathListsOf(set.Policies[i].Spec) {
+	for _, spec := range specs {
+		for _, list := range pathListsOf(spec) {
 			c.testsPathHeader = c.testsPathHeader || list.isHeader
 			for _, value := range list.values {
 				if !seen[value] && !list.isHeader {
@@ -193,12 +157,7 @@ func (r *Replayer) assuming(doubtful []string, favorsAllowing bool) *Replayer {
 	if len(cache) == maxMaskedReplayers {
 		clear(cache)
 	}
-	cache[key] = &Replayer{
-		Manifests:      r.Manifests.WithPolicies(policies),
-		TargetOptions:  r.TargetOptions,
-		DefaultPodMode: r.DefaultPodMode,
-		PathOptions:    r.PathOptions,
-	}
+	cache[key] = r.WithManifests(r.Manifests.WithPolicies(policies))
 	return cache[key]
 }
 

@@ -6,216 +6,180 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
-	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// This file compares two results for one log entry. Equal decisions do not show that
-// nothing has changed: a request that goes to an extension provider counts as allowed,
-// and two unknown decisions can depend on different conditions.
+// This file compares two results for one log entry. Equal decisions do not show that an
+// edit is harmless, because a log lacks tokens and other attributes. A request therefore
+// may change if an added or removed rule can match it, or if a setting of its proxies has
+// changed. That proves nothing about a rewritten rule, but it misses no change.
 
-// A decisionBasis holds what a [ReplayResult] was decided from. It is the zero value if the
-// result is not for a whole path.
-type decisionBasis struct {
-	evaluator *incompleteLogEvaluator
-	bestCase  *proxypath.AuthzResultsByPath
-	// doubted holds the attributes whose values depend on a fact that the input lacks.
-	doubted AttributeSet
-	// evaluated is the input for bestCase. It is nil if the decision is final.
-	evaluated *evaluatedRequest
+// A Change holds the old and the new result of a logged request.
+type Change struct {
+	Before, After ReplayResult
+	// Cause says why the request may change although the log does not show that it does,
+	// such as "an added or removed rule can match it". It is empty otherwise.
+	Cause string
 }
 
-type evaluatedRequest struct {
-	options proxypath.Options
-	query   query.Query
+// A Comparison finds out whether the edit between two sets of manifests may change a
+// logged request. It is not safe for concurrent use.
+type Comparison struct {
+	before, after revision
+	// otherReleases has a comparison for each other patch release that may be in use.
+	otherReleases []*Comparison
+	editedRules   map[ruleEditKey]*ruleMatcher
 }
 
-// assumesEnvoy reports whether b takes a waypoint for Envoy that may run gowaypoint.
-func (b *decisionBasis) assumesEnvoy() bool {
-	if b.evaluated == nil {
-		return false
+// NewComparison returns the comparison of two replayers. If anyPatch is true, the mesh may
+// run any patch release of their version of Istio.
+func NewComparison(before, after *Replayer, anyPatch bool) *Comparison {
+	dependents := policydiff.DependentPolicies(before.policyRevision(), after.policyRevision())
+	c := &Comparison{
+		before: revision{Replayer: before},
+		after:  revision{Replayer: after, dependents: dependents},
 	}
-	return slices.ContainsFunc(slices.Concat(b.bestCase.Results...), func(r proxypath.ProxyResult) bool {
-		return r.MayRunGowaypoint() && r.Request != nil && !r.Request.CheckReadings
-	})
+	if !anyPatch {
+		return c
+	}
+
+	version := after.TargetOptions.Version
+	for _, other := range policydiff.OtherPatchReleases(version, before.Manifests, after.Manifests) {
+		c.otherReleases = append(c.otherReleases, NewComparison(before.inRelease(other), after.inRelease(other), false))
+	}
+	return c
 }
 
-// onGowaypoint returns b for the case that each waypoint that may run gowaypoint does.
-func (b *decisionBasis) onGowaypoint() *decisionBasis {
-	if !b.assumesEnvoy() {
-		return b
-	}
-	q := b.evaluated.query
-	q.Prediction = query.GowaypointUnlessShown
-	bestCase, err := b.evaluator.permissive.Evaluate(b.evaluated.options, &q)
-	if err != nil {
-		return b // the same policies have compiled before
-	}
-	return &decisionBasis{evaluator: b.evaluator, bestCase: bestCase, doubted: b.doubted}
+func (r *Replayer) policyRevision() policydiff.PolicyRevision {
+	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode, AssumeEnforced: true}
+	return policydiff.PolicyRevision{Manifests: r.Manifests, PathOptions: r.PathOptions, Options: o}
 }
 
-// doubtedAttributes returns the attributes that depend on the facts of d, which may be nil.
-func doubtedAttributes(d *proxypath.Doubt) (doubted AttributeSet) {
-	if d == nil {
-		return 0
-	}
-	for _, fact := range d.Facts {
-		doubted |= attributesByFact[fact]
-	}
-	return doubted
+func (r *Replayer) inRelease(v istio.Version) *Replayer {
+	other := r.WithManifests(r.Manifests)
+	other.TargetOptions.Version = v
+	return other
 }
 
-// attributesByFact omits the waypoint's proxy; see [decisionBasis.onGowaypoint].
-var attributesByFact = map[proxypath.Fact]AttributeSet{
-	proxypath.Host:               Host,
-	proxypath.ClientAddress:      SourceIP | RemoteIP,
-	proxypath.ClientRole:         RemoteIP,
-	proxypath.WaypointAddress:    SourceIP,
-	proxypath.DestinationAddress: DestinationIP,
-	proxypath.PodAddress:         DestinationIP,
-	proxypath.Port:               Port,
-	proxypath.TargetPort:         Port,
+// Compare returns the change of e, given its results from the two replayers. A decision that
+// is not certain to stay the same is [Unknown] in the change, and so is that of an extension
+// provider. Compare reports whether the request changes or may change.
+func (c *Comparison) Compare(e *LogEntry, before, after ReplayResult) (Change, bool) {
+	if before.differsFrom(&after) {
+		return newChange(before, after), true
+	}
+	found := c.findCause(e, &before, &after)
+	for _, other := range c.otherReleases {
+		if found == nil && other.mayChange(e) {
+			release := other.after.TargetOptions.Version.String()
+			found = &cause{
+				text:      "ztunnel enforces the policies differently in Istio " + release,
+				dependsOn: "patch release of Istio",
+				remedy:    "Istio's patch release is not known: name yours, as in --istio " + release,
+			}
+		}
+	}
+	if found == nil {
+		return Change{Before: before, After: after}, false
+	}
+
+	change := Change{Before: before.withProviders(), After: after.withProviders(), Cause: found.text}
+	if change.After.Decision != Unknown {
+		change.After = undecidedBecauseOfInput(found.dependsOn)
+	}
+	if found.remedy != "" {
+		change.After.remedies = func() []string { return []string{found.remedy} }
+	}
+	return change, true
 }
 
-// differsFrom reports whether the policies behind r and other may treat the request differently.
+// mayChange decides e with both replayers, and compares the results.
+func (c *Comparison) mayChange(e *LogEntry) bool {
+	before, errBefore := c.before.Decide(e)
+	after, errAfter := c.after.Decide(e)
+	_, mayChange := c.Compare(e, before, after)
+	return mayChange || errBefore != nil || errAfter != nil
+}
+
+// differsFrom reports whether r and other have different decisions or extension providers.
 func (r *ReplayResult) differsFrom(other *ReplayResult) bool {
-	switch {
-	case r.Decision != other.Decision:
-		return true
-	case r.isFinal() && other.isFinal():
-		return false
-	case r.masked != nil || other.masked != nil:
-		best, worst := r.extremes()
-		otherBest, otherWorst := other.extremes()
-		hasSameTests := slices.Equal(r.testsOfMaskedText(), other.testsOfMaskedText())
-		return !hasSameTests || best.differsFrom(otherBest) || worst.differsFrom(otherWorst)
-	}
-	if r.basis.differsFrom(&other.basis) {
-		return true
-	}
-	isProxyUnknown := r.basis.assumesEnvoy() || other.basis.assumesEnvoy()
-	return isProxyUnknown && r.basis.onGowaypoint().differsFrom(other.basis.onGowaypoint())
+	isOwn := func(provider string) bool { return !slices.Contains(other.providers, provider) }
+	return r.Decision != other.Decision || len(r.providers) != len(other.providers) ||
+		slices.ContainsFunc(r.providers, isOwn)
 }
 
-func (b *decisionBasis) differsFrom(other *decisionBasis) bool {
-	outcomes, otherOutcomes := b.outcomes(), other.outcomes()
-	if !slices.Equal(sortedSet(outcomes), sortedSet(otherOutcomes)) {
-		return true
+// newChange returns the change between two results that are known to differ.
+func newChange(before, after ReplayResult) Change {
+	if before.Decision != after.Decision {
+		return Change{Before: before, After: after}
 	}
-	if len(outcomes) < 2 {
-		return false
+
+	change := Change{Before: before.withProviders(), After: after.withProviders()}
+	if len(before.providers) > 0 && len(after.providers) > 0 {
+		change.After = undecidedBecauseOfInput(change.After.Explain() + "; before, it depended on the " + change.Before.Explain())
 	}
-	// An edit can regroup the pods, so paths have no counterparts. A workload that only
-	// one side has cannot have changed.
-	otherByPods := other.groupByPods(otherOutcomes)
-	for pods, own := range b.groupByPods(outcomes) {
-		if others, ok := otherByPods[pods]; ok && !slices.Equal(sortedSet(own), sortedSet(others)) {
-			return true
-		}
-	}
-	return false
+	return change
 }
 
-// isFinal reports whether the decision depends on nothing else.
-func (r *ReplayResult) isFinal() bool {
-	return r.Decision == Denied || (r.Decision == Allowed && len(r.providers) == 0)
-}
-
-// outcomes returns a text for each path. It is equal for paths that treat the request alike.
-func (b *decisionBasis) outcomes() (byPath []string) {
-	if b.bestCase == nil {
-		return nil
+// withProviders returns r, or an unknown result if an extension provider has the last word.
+func (r *ReplayResult) withProviders() ReplayResult {
+	if r.Decision != Allowed || len(r.providers) == 0 {
+		return *r
 	}
-	for _, results := range b.bestCase.Results {
-		byPath = append(byPath, b.outcome(results))
-	}
-	return byPath
-}
-
-func (b *decisionBasis) outcome(results []proxypath.ProxyResult) (text string) {
-	for i := range results {
-		result := &results[i]
-		isDenied := !result.Verdict.Allowed && b.doubted == 0
-		if isDenied || result.RejectReason != "" {
-			return string(Denied)
-		}
-		text += b.evaluator.openConditionsAt(result, b.doubted).digest
-	}
-	return text
-}
-
-// A podsKey identifies the pods at the end of a path, and how the request reaches them.
-type podsKey struct {
-	setup   string
-	backend istio.Object
-	pods    proxypath.PodsInMode
-}
-
-// groupByPods returns the outcomes of b for each of the pods that may receive the request.
-func (b *decisionBasis) groupByPods(outcomes []string) map[podsKey][]string {
-	byPods := map[podsKey][]string{}
-	for i, outcome := range outcomes {
-		path := &b.bestCase.Paths[i]
-		for _, pods := range path.Pods {
-			key := podsKey{path.Setup, path.Backend, pods}
-			byPods[key] = append(byPods[key], outcome)
-		}
-	}
-	return byPods
-}
-
-const changedRules = "; the rules that may apply to the request have changed"
-
-// describeChange returns the results to report for a request whose results differ
-// although their decisions are equal. The decision of a provider is [Unknown].
-func describeChange(before, after ReplayResult) (ReplayResult, ReplayResult) {
-	if after.Decision == Unknown {
-		explain := after.Explain
-		after.Explain = func() string { return explain() + changedRules }
-		return before, after
-	}
-	oldNames, currentNames := before.describeProviders(), after.describeProviders()
-	old, current := strings.Join(oldNames, " and the "), strings.Join(currentNames, " and the ")
-	if slices.Equal(sortedSet(oldNames), sortedSet(currentNames)) {
-		current += changedRules
-	} else if old != "" && current != "" {
-		current += "; before, it depended on the " + old
-	}
-	if old != "" {
-		before = ReplayResult{Decision: Unknown, lacksFact: true, Explain: constantStringFunc(old)}
-	}
-	if current != "" {
-		after = ReplayResult{Decision: Unknown, lacksFact: true, Explain: constantStringFunc(current)}
-	}
-	return before, after
-}
-
-// describeProviders names each provider of r, and says when it is asked.
-func (r *ReplayResult) describeProviders() (names []string) {
+	var names []string
 	for _, provider := range r.providers {
-		names = append(names, "extension provider "+strconv.Quote(provider)+r.basis.describeWhenAsked(provider))
+		names = append(names, "extension provider "+strconv.Quote(provider))
 	}
-	return names
+	return undecidedBecauseOfInput(strings.Join(names, " and the "))
 }
 
-// describeWhenAsked returns the condition under which provider is asked, or "" if it always is.
-func (b *decisionBasis) describeWhenAsked(provider string) (text string) {
-	if b.bestCase == nil {
-		return ""
+// findCause returns why e may change although its results are equal, or nil if it cannot.
+func (c *Comparison) findCause(e *LogEntry, before, after *ReplayResult) *cause {
+	old, current := before.bestCase, after.bestCase
+	compare := func(i, k int) *cause {
+		return c.compareProxies(e, after, old.Results[i], current.Results[k])
 	}
-	for _, results := range b.bestCase.Results {
-		mayAsk, alwaysAsks := false, false
-		for i := range results {
-			isCertain, ok := b.evaluator.openConditionsAt(&results[i], b.doubted).alwaysAsks[provider]
-			mayAsk = mayAsk || ok
-			alwaysAsks = alwaysAsks || isCertain
+	if len(old.Paths) == 1 && len(current.Paths) == 1 {
+		return compare(0, 0)
+	}
+	if found := findUnmatchedPath(old.Paths, current.Paths, compare); found != nil {
+		return found
+	}
+	return findUnmatchedPath(current.Paths, old.Paths, func(k, i int) *cause { return compare(i, k) })
+}
+
+// findUnmatchedPath returns a cause unless each of own has an equivalent among others.
+// compare gets an index in each list.
+//
+// An edit can regroup the pods, so paths correspond by their pods and not by their position.
+// Pods that others lack, such as those of a new workload, may match any path.
+func findUnmatchedPath(own, others []proxypath.ProxySequence, compare func(i, k int) *cause) *cause {
+	for i := range own {
+		allPods := own[i].Pods
+		if len(allPods) == 0 {
+			allPods = []proxypath.PodsInMode{{}}
 		}
-		if !mayAsk {
-			return " (for some backends)"
-		}
-		if !alwaysAsks {
-			text = " (if a rule on an attribute that the log lacks matches)"
+		for _, pods := range allPods {
+			corresponds := func(other proxypath.ProxySequence) bool {
+				hasPods := len(own[i].Pods) == 0 || slices.Contains(other.Pods, pods)
+				return hasPods && other.Setup == own[i].Setup && other.Backend == own[i].Backend
+			}
+			hasCounterpart := slices.ContainsFunc(others, corresponds)
+
+			var found *cause
+			for k := range others {
+				if hasCounterpart && !corresponds(others[k]) {
+					continue
+				}
+				if found = compare(i, k); found == nil {
+					break
+				}
+			}
+			if found != nil {
+				return found
+			}
 		}
 	}
-	return text
+	return nil
 }

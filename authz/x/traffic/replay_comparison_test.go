@@ -66,7 +66,8 @@ func TestComparisonMissesNoChange(t *testing.T) {
 		current, err := after.Decide(e)
 		testutil.NoError(t, err)
 		var report traffic.ReplayReport
-		report.Add(e, &old, current)
+		change, isListed := traffic.NewComparison(before, after, false).Compare(e, old, current)
+		report.AddChange(e, change, isListed)
 		return &report
 	}
 

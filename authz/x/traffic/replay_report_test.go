@@ -26,7 +26,7 @@ func denyAll(t *testing.T, log string) *traffic.ReplayReport {
 		if e.Path == "/unknown" {
 			result.Decision = traffic.Unknown
 		}
-		report.Add(e, nil, result)
+		report.Add(e, result)
 	}
 	report.SortGroups()
 	return &report

@@ -136,12 +136,13 @@ func compileOperations(operations []PolicyRuleOperation) (authz.Chain, error) {
 			})
 		}
 	}
+	return compileAlone(&securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}})
+}
+
+// compileAlone returns the rules of a sidecar whose only policy is spec.
+func compileAlone(spec *securityv1beta1.AuthorizationPolicy) (authz.Chain, error) {
 	const namespace = "generated"
-	policy := istio.Policy{
-		Namespace: namespace,
-		Name:      "rule",
-		Spec:      &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}},
-	}
+	policy := istio.Policy{Namespace: namespace, Name: "rule", Spec: spec}
 	pod := &istio.Workload{Namespace: namespace, Mode: istio.HasSidecar}
 	rules, err := istio.Compile([]istio.Policy{policy}, istio.Target{Workload: pod})
 	if err != nil {

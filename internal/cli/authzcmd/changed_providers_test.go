@@ -30,7 +30,7 @@ func TestComparisonsShowChangedProvider(t *testing.T) {
 		{"added counts as undecided", editAndLog("/admin", onEnvoy, withSSO), compareWithOld, exitDenied, "0 allowed, 0 denied, 1 undecided\n"},
 		{"removed", editAndLog("/admin", withSSO, onEnvoy), compareWithOld, exitDenied, `the previous decision depended on the extension provider "sso"`},
 		{"replaced", editAndLog("/admin", onEnvoy+policyYAML("login", custom("old")), withSSO), compareWithOld, exitDenied, `"sso"; before, it depended on the extension provider "old"`},
-		{"narrowed by a header that the log lacks", editAndLog("/admin", withSSO, byHeader), compareWithOld, exitDenied, "that the log lacks matches"},
+		{"narrowed by a header that the log lacks", editAndLog("/admin", withSSO, byHeader), compareWithOld, exitDenied, rulesChanged},
 		{"kept with such a header", editAndLog("/admin", byHeader, byHeader), compareWithOld, exitOK, noDecisionsChanged},
 		{"removed in front of a sidecar's provider", editAndLog("/admin", withSidecar(withSSO), withSidecar(onEnvoy)), compareWithOld, exitDenied, `"sso" and the`},
 		{"kept", editAndLog("/admin", withSSO, withSSO), compareWithOld, exitOK, noDecisionsChanged},

@@ -8,7 +8,8 @@ import (
 const (
 	compareWithOld     = "replay -f new.yaml log --before old.yaml"
 	noDecisionsChanged = "no decisions changed"
-	rulesChanged       = "the rules that may apply to the request have changed"
+	rulesChanged       = "may change, because an added or removed rule can match it"
+	settingChanged     = "may change, because a setting of"
 )
 
 // editAndLog returns two versions of the manifests, and a log of one request without its client.
@@ -50,7 +51,7 @@ func TestReplayComparesUndecidedRequests(t *testing.T) {
 	open := "{to: [{operation: {paths: [/cart]}}]}"
 	edit := func(after string) map[string]string { return editAndLog("/cart", old, after) }
 	const listed = "UNKNOWN -> UNKNOWN  GET /cart to Service/shop/cart\n" +
-		"        the decision depends on the client identity; the rules that may apply to the request have changed"
+		"        the decision depends on the client identity\n        " + rulesChanged
 
 	runCommandCases(t, []commandCase{
 		{"a client is removed", edit(allow(rule("web", "/cart"))), compareWithOld, exitDenied, listed},
@@ -63,24 +64,19 @@ func TestReplayComparesUndecidedRequests(t *testing.T) {
 			editAndLog("/cart/", allow(rule("web", "/cart/")), allow(rule("web", "/cart/"))+policyYAML("deny", denyJobs)),
 			compareWithOld, exitDenied, rulesChanged,
 		},
+		{"the rule is only split", edit(allow(rule("jobs", "/cart"), rule("web", "/cart"))), compareWithOld, exitDenied, listed},
+		{"diff has the proof", edit(allow(rule("jobs, web", "/cart"))), compareWithOld + " -o json", exitDenied, "waypoint authz diff"},
+		{"a claim's value is replaced", editAndLog("/cart", allow(byGroups("a")), allow(byGroups("b"))), compareWithOld, exitDenied, rulesChanged},
 		{"a dry run is listed", edit(old + dryRunPolicy("deny", denyJobs)), compareWithOld, exitOK, listed},
 
 		{"no edit", edit(old), compareWithOld, exitOK, noDecisionsChanged},
 		{"the policy is renamed", edit(strings.Replace(old, "name: allow", "name: read", 1)), compareWithOld, exitOK, noDecisionsChanged},
-		{"the clients are reordered", edit(allow(rule("jobs, web", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
-		{"the rule is split", edit(allow(rule("jobs", "/cart"), rule("web", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
-		{"a claim's values are split", editAndLog("/cart", allow(byGroups("a, b")), allow(byGroups("b"), byGroups("a"))), compareWithOld, exitOK, noDecisionsChanged},
-		{"a client is allowed twice", edit(allow(rule("web, jobs", "/cart"), rule("web", "/cart, /new"))), compareWithOld, exitOK, noDecisionsChanged},
-		{"a header's name is respelled", editAndLog("/cart", byHeader("b"), strings.Replace(byHeader("b"), "x-a", "X-A", 1)), compareWithOld, exitOK, noDecisionsChanged},
 		{"the rule gets another path", edit(allow(rule("web, jobs", "/cart, /new"))), compareWithOld, exitOK, noDecisionsChanged},
 		{"a rule for another path", edit(allow(rule("ops", "/new"), rule("web, jobs", "/cart"))), compareWithOld, exitOK, noDecisionsChanged},
 		{"a policy for another Service", edit(old + policyYAML("deny", strings.Replace(denyJobs, "name: cart", "name: web", 1))), compareWithOld, exitOK, noDecisionsChanged},
 		{"an audit", edit(old + policyYAML("log", strings.Replace(denyJobs, "DENY", "AUDIT", 1))), compareWithOld, exitOK, noDecisionsChanged},
-		{
-			"another rule allows every client",
-			editAndLog("/cart", allow(open, rule("web", "/cart"))+policyYAML("deny", denyJobs), allow(open)+policyYAML("deny", denyJobs)),
-			compareWithOld, exitOK, noDecisionsChanged,
-		},
+		{"another rule allows every client", editAndLog("/cart", allow(open, rule("web", "/cart")), allow(open)), compareWithOld, exitOK, noDecisionsChanged},
+		{"a rule for another method", edit(allow(rule("web, jobs", "/cart"), operationRule("methods: [PUT]"), rule("ops", "/new"))), compareWithOld, exitOK, noDecisionsChanged},
 	})
 }
 
@@ -125,10 +121,9 @@ func TestReplayComparesWhatRulesDependOn(t *testing.T) {
 	}
 
 	runCommandCases(t, []commandCase{
-		{"an alias is removed", editAndLog("/cart", withAliases("old.td"), withAliases("")), compareWithOld, exitDenied, rulesChanged},
+		{"an alias is removed", editAndLog("/cart", withAliases("old.td"), withAliases("")), compareWithOld, exitDenied, settingChanged},
 		{"an account's namespace changes", editAndLog("/cart", inShop, byAccount("front")), compareWithOld, exitDenied, rulesChanged},
-		{"an account's namespace is kept", editAndLog("/cart", inShop, byAccount("shop/front")), compareWithOld, exitOK, noDecisionsChanged},
-		{"a rule on addresses moves", editAndLog("/cart", denyBlock(cartSelector), denyBlock(cartTargetRef)), compareWithOld, exitDenied, rulesChanged},
+		{"a rule on addresses moves", editAndLog("/cart", denyBlock(cartSelector), denyBlock(cartTargetRef)), compareWithOld, exitDenied, "may change"},
 		{"the pod's address is unknown", editAndSidecarLog(denyPods("10.1.0.0/16"), denyPods("10.2.0.0/16")), compareWithOld, exitDenied, rulesChanged},
 		{"a rule on that address is kept", editAndSidecarLog(denyPods("10.1.0.0/16"), denyPods("10.1.0.0/16")), compareWithOld, exitOK, noDecisionsChanged},
 	})
@@ -155,8 +150,8 @@ func TestReplayComparesEveryWorkload(t *testing.T) {
 	unknownMode := serviceYAML("cart", "") + cartDeploymentYAML("") + policyYAML("get", cartSelector+", rules: [{to: [{operation: {methods: [GET]}}]}]")
 
 	runCommandCases(t, []commandCase{
-		{"a provider for the first", edit("", policy("version: v1", ask)), compareWithOld, exitDenied, `provider "opa" (for some backends)`},
-		{"a provider for the second", edit("", askV2), compareWithOld, exitDenied, `provider "opa" (for some backends)`},
+		{"a provider for the first", edit("", policy("version: v1", ask)), compareWithOld, exitDenied, `provider "opa"`},
+		{"a provider for the second", edit("", askV2), compareWithOld, exitDenied, `provider "opa"`},
 		{"a provider moves", edit(askV2, policy("version: v3", ask)), compareWithOld, exitDenied, rulesChanged},
 		{"a provider stays", edit(askV2, askV2+policy("version: v3", allowAll)), compareWithOld, exitOK, noDecisionsChanged},
 		{"a workload is added", edit(askV2, askV2+strings.Replace(cartDeploymentYAML("version: v4"), "name: cart", "name: cart-v4", 1)), compareWithOld, exitOK, noDecisionsChanged},
@@ -168,5 +163,91 @@ func TestReplayComparesEveryWorkload(t *testing.T) {
 			"whether the request goes to Workload shop/cart-v1, or the request goes to Workload shop/cart-v2",
 		},
 		{"the report names an unknown mode", editAndSidecarLog("", unknownMode), "replay -f new.yaml log", exitDenied, "data plane mode of the pods"},
+	})
+}
+
+func TestReplayComparesAuthenticationAndSettings(t *testing.T) {
+	const tokensChanged = "may change, because its RequestAuthentications changed"
+	login := func(service, rule string) string {
+		target := strings.Replace(cartTargetRef, "name: cart", "name: "+service, 1)
+		return objectYAML("security.istio.io/v1", "RequestAuthentication", service, "", target+", jwtRules: [{"+rule+"}]")
+	}
+	const issuer = "issuer: a, jwksUri: 'https://a.example/keys'"
+	needsToken := allowRulesYAML("p", cartTargetRef, "{from: [{source: {requestPrincipals: ['*']}}]}")
+	open := allowRulesYAML("p", cartTargetRef, operationRule("paths: [/cart]"))
+	edit := func(policy, before, after string) map[string]string {
+		return editAndLog("/cart", policy+before, policy+after)
+	}
+
+	strict := objectYAML("security.istio.io/v1", "PeerAuthentication", "strict", "", "mtls: {mode: STRICT}")
+	atSidecar := func(fields string) map[string]string {
+		files := edit(sidecarMesh()+allowRulesYAML("p", cartSelector, "{}"), "", strict)
+		files["log"] = `{"method":"GET","path":"/cart","code":200,"cluster":"inbound|8080||"` + fields + "}"
+		return files
+	}
+	const forCart = compareWithOld + " --for shop/cart"
+
+	meshConfig := func(fields string) string { return "---\nmeshConfig: {" + fields + "}\n" }
+	provider := func(fields string) string {
+		return meshConfig("extensionProviders: [{name: opa, envoyExtAuthzGrpc: {service: opa.example, port: 9000, " + fields + "}}]")
+	}
+	ask := func(path string) string {
+		return policyYAML("ask", cartTargetRef+", action: CUSTOM, provider: {name: opa}, rules: ["+operationRule("paths: ["+path+"]")+"]")
+	}
+	mergesSlashes := meshConfig("pathNormalization: {normalization: MERGE_SLASHES}")
+	onImage := func(image string) string { return meshWithWaypoint(waypointWithImage(image), needsToken) }
+
+	const fromShop = "rules: [{from: [{source: {namespaces: [shop]}}]}]"
+	emptySelector := editAndSidecarLog(ambientMesh()+policyYAML("p", fromShop), ambientMesh()+policyYAML("p", "selector: {}, "+fromShop))
+
+	runCommandCases(t, []commandCase{
+		{"deleted authentication", edit(needsToken, login("cart", issuer), ""), compareWithOld, exitDenied, tokensChanged},
+		{"an audience", edit(needsToken, login("cart", issuer), login("cart", issuer+", audiences: [b]")), compareWithOld, exitDenied, tokensChanged},
+		{"other keys", edit(needsToken, login("cart", issuer), login("cart", strings.Replace(issuer, "keys", "new", 1))), compareWithOld, exitDenied, tokensChanged},
+		{"an allowed request's token", edit(open, "", login("cart", issuer)), compareWithOld, exitDenied, "ALLOWED -> UNKNOWN"},
+		{"authentication of another Service", edit(needsToken, "", login("web", issuer)), compareWithOld, exitOK, noDecisionsChanged},
+
+		{"STRICT without an identity", atSidecar(""), forCart, exitDenied, "starts to require mutual TLS"},
+		{"STRICT with an identity", atSidecar(`,"principal":"spiffe://cluster.local/ns/web/sa/front"`), forCart, exitOK, noDecisionsChanged},
+		{"STRICT behind a waypoint", edit(meshWithWaypoint(waypointWithImage(""), open), "", strict), compareWithOld, exitOK, noDecisionsChanged},
+
+		{"a provider fails open", edit(ask("/cart"), provider(""), provider("failOpen: true")), compareWithOld, exitDenied, "a setting that changed"},
+		{"the provider of another path", edit(ask("/new"), provider(""), provider("failOpen: true")), compareWithOld, exitOK, noDecisionsChanged},
+		{"a provider's timeout", edit(ask("/cart"), provider("timeout: 1s"), provider("timeout: 2s")), compareWithOld, exitOK, noDecisionsChanged},
+		{"less normalization", edit(open, mergesSlashes, ""), compareWithOld, exitDenied, "effect of the path normalization"},
+		{"more normalization", edit(open, "", mergesSlashes), compareWithOld, exitOK, noDecisionsChanged},
+		{"a return to Envoy", editAndLog("/cart", onImage(gowaypointImage), onImage("")), compareWithOld, exitDenied, settingChanged},
+		{"a new tag", editAndLog("/cart", onImage(gowaypointImage), onImage(gowaypointImage+"1")), compareWithOld, exitOK, noDecisionsChanged},
+
+		{"any patch release", emptySelector, compareWithOld, exitDenied, "ztunnel enforces the policies differently in Istio 1.32."},
+		{"an old patch release", emptySelector, compareWithOld + " --istio 1.32.0", exitDenied, "UNKNOWN -> ALLOWED"},
+		{"a new patch release", emptySelector, compareWithOld + " --istio 1.32.3", exitOK, noDecisionsChanged},
+	})
+}
+
+// TestReplayPreviewsDenialsOfSomeClients uses logs without identities, on Envoy.
+func TestReplayPreviewsDenialsOfSomeClients(t *testing.T) {
+	const replay, previewed = "replay -f new.yaml log", "With gowaypoint"
+	rule := func(source, operation string) string {
+		return "{from: [{source: {" + source + "}}], to: [{operation: {" + operation + "}}]}"
+	}
+	logged := func(path string, policies ...string) map[string]string {
+		return editAndLog(path, "", meshWithWaypoint(waypointWithImage(""), strings.Join(policies, "")))
+	}
+	clients := allowRulesYAML("clients", cartTargetRef, "{from: [{source: {namespaces: [web, ops, jobs]}}]}")
+	onlyOps := denyRuleYAML("admin", rule("notNamespaces: [ops]", "paths: [/admin]"))
+	noJobs := denyRuleYAML("jobs", rule("namespaces: [jobs]", "paths: ['/admin*']"))
+	ops := "{from: [{source: {namespaces: [ops]}}]}"
+	public := allowRulesYAML("p", cartTargetRef, ops+", "+rule("namespaces: [web]", "paths: ['/public/*']"))
+	exceptAdmin := allowRulesYAML("p", cartTargetRef, ops+", "+rule("namespaces: [web]", "notPaths: [/admin]"))
+
+	runCommandCases(t, []commandCase{
+		{"a DENY rule", logged("/admin/", clients, onlyOps), replay, exitDenied, previewed},
+		{"beside one that Envoy matches", logged("/admin/", clients, noJobs, onlyOps), replay, exitDenied, previewed},
+		{"one client's grant", logged("/public/..%2Fadmin", public), replay, exitDenied, previewed},
+		{"one client's exception", logged("/Admin", exceptAdmin), replay, exitDenied, previewed},
+		{"the denied path itself", logged("/admin", clients, noJobs, onlyOps), replay, exitDenied, "!" + previewed},
+		{"a plain grant", logged("/public/a", public), replay, exitDenied, "!" + previewed},
+		{"another path", logged("/cart/", clients, onlyOps), replay, exitDenied, "!" + previewed},
 	})
 }
