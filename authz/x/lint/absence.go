@@ -46,8 +46,16 @@ func (l *linter) demoteAbsences() {
 			continue
 		}
 		f.Severity = Info
-		if f.Hint != "" && !f.hintNamesCluster {
+		if f.Hint != "" && !f.hintNamesCluster && !l.manifests.HasCluster() {
 			f.Hint = strings.TrimSuffix(f.Hint, ".") + " (the input may be incomplete, so check with --cluster)"
 		}
 	}
+}
+
+// unlessCluster returns advice to pass --cluster, or "" if the input has a cluster already.
+func (l *linter) unlessCluster(advice string) string {
+	if l.manifests.HasCluster() {
+		return ""
+	}
+	return advice
 }

@@ -97,4 +97,4 @@ func (pg *PolicyGenerator) leavesPodsOpen(service istio.Object) bool {
 }
 
 // HowToClosePods tells the user what to do about [GeneratedPolicy.LeavesPodsUnprotected].
-const HowToClosePods = `To close them, pass ztunnel's metrics from "waypoint authz observe", and the Service with -f or --cluster.`
+const HowToClosePods = `To close them, pass ztunnel's metrics from "waypoint authz observe". The input must have the Service too.`

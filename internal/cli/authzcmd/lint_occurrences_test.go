@@ -2,9 +2,11 @@ package authzcmd
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A dismissal that is stored under the fingerprint of an error must not move to a note.
@@ -21,5 +23,25 @@ func TestNoteDoesNotTakeFingerprintOfError(t *testing.T) {
 	}
 	if want := []int{2, 1, 1, 2}; !slices.Equal(got, want) {
 		t.Errorf("occurrences = %v, want %v", got, want)
+	}
+}
+
+func TestNoteOnEnrollmentAppearsOnce(t *testing.T) {
+	workload := func(name string) string {
+		return strings.ReplaceAll(cartDeploymentYAML("")+allowRulesYAML("cart", cartSelector, "{}"), "cart", name)
+	}
+	t.Chdir(t.TempDir())
+	for name, text := range map[string]string{
+		"base/kustomization.yaml": "resources: [m.yaml]",
+		"base/m.yaml":             shopNamespaceYAML("") + workload("cart") + workload("web"),
+		"one/kustomization.yaml":  "resources: [../base]",
+		"two/kustomization.yaml":  "resources: [../base, m.yaml]",
+		"two/m.yaml":              strings.Replace(cartDeploymentYAML(""), "name: cart", "name: canary", 1),
+	} {
+		testutil.WriteFile(t, name, text)
+	}
+	out, _ := runForStdout(t, "lint", ".")
+	if strings.Count(out, "[not-in-mesh]") != 1 || strings.Count(out, "AuthorizationPolicy shop/") != 2 {
+		t.Errorf("want one note that names each policy once:\n%s", out)
 	}
 }

@@ -251,3 +251,26 @@ func TestReplayPreviewsDenialsOfSomeClients(t *testing.T) {
 		{"another path", logged("/cart/", clients, onlyOps), replay, exitDenied, "!" + previewed},
 	})
 }
+
+// TestRemediesForForwardedAddress follows the advice for a rule on remote addresses.
+func TestRemediesForForwardedAddress(t *testing.T) {
+	policy := allowRulesYAML("p", cartTargetRef, "{from: [{source: {remoteIpBlocks: [203.0.113.0/24]}}]}")
+	mesh := meshWithWaypoint(waypointWithImage(gowaypointImage), policy)
+	const line = `[2027-01-04T10:00:00.000Z] "GET /a HTTP/1.1" 200 - via_upstream - "-" 0 1 1 1 "203.0.113.7" "curl" "-" "cart" ` +
+		`"10.244.0.10:80" inbound-vip|80|http|cart.shop.svc.cluster.local - 10.96.0.1:80 203.0.113.7:0 - default` + "\n"
+	log := map[string]string{"log": line + strings.Replace(line, "/a", "/b", 1)}
+	replay := "replay log -n shop" + fakeKubectl(t, sharedCluster(strings.TrimPrefix(policy, "---\n"))...)
+	const check = "check m.yaml --for shop/cart --header x-forwarded-for:203.0.113.7 -o json --source web/front"
+	gateway := gatewayYAML("web/front", "istio", "")
+
+	runCommandCases(t, []commandCase{
+		{"a cluster", log, replay, exitOK, "!--cluster"},
+		{"the log", mergeFiles(log, filesFromManifests(mesh)), "replay -f m.yaml log", exitDenied, "role is not known: add %FILTER_STATE("},
+		{"policies alone", filesFromManifests(policy), check, exitError, "proxy is not known: add the Service, its Namespace and the Gateway"},
+		{"with the mesh", filesFromManifests(mesh), check, exitError, "role is not known: add the workload or Gateway of cluster.local/ns/web/sa/front"},
+		{"with the Gateway", filesFromManifests(mesh, gateway), check + "-istio", exitOK, "ALLOW"},
+		{"the address", filesFromManifests(mesh), check, exitError, "address is not known: pass --source-ip ADDRESS"},
+		{"with the address", filesFromManifests(mesh), check + " --source-ip 203.0.113.9", exitOK, "ALLOW"},
+		{"with another address", filesFromManifests(mesh), check + " --source-ip 10.0.0.9", exitError, "!--source-ip ADDRESS"},
+	})
+}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -78,14 +77,14 @@ func (s skippedFiles) anyRelevant() bool {
 	return len(s.relevant()) > 0
 }
 
-// relevantNames returns the comma-separated names of the skipped files that
+// relevantNames returns the first few names of the skipped files that
 // could affect the result.
 func (s skippedFiles) relevantNames() string {
 	var names []string
 	for _, skipped := range s.relevant() {
 		names = appendUnique(names, []string{lint.EscapeControlChars(skipped.File)})
 	}
-	return strings.Join(names, ", ")
+	return abbreviate(names)
 }
 
 // writeNotice writes a line that names the skipped files that could affect the
