@@ -27,7 +27,7 @@ type waypointSources struct {
 	gateways     map[istio.Object]*waypointpod.Gateway
 	pods         map[istio.Object][]waypointpod.Pod // by Gateway
 	configMaps   map[istio.Object]*waypointpod.ConfigMap
-	proxyConfigs map[istio.Object]*waypointpod.ProxyConfig
+	proxyConfigs map[string]map[string]*waypointpod.ProxyConfig // by namespace and name
 	// classDefaults lists the keys of the ConfigMaps for a GatewayClass. The value is false
 	// if the namespace is only a default.
 	classDefaults map[istio.Object]bool
@@ -45,7 +45,7 @@ func newWaypointSources() *waypointSources {
 		gateways:      map[istio.Object]*waypointpod.Gateway{},
 		pods:          map[istio.Object][]waypointpod.Pod{},
 		configMaps:    map[istio.Object]*waypointpod.ConfigMap{},
-		proxyConfigs:  map[istio.Object]*waypointpod.ProxyConfig{},
+		proxyConfigs:  map[string]map[string]*waypointpod.ProxyConfig{},
 		classDefaults: map[istio.Object]bool{},
 	}
 }
@@ -70,13 +70,18 @@ func (r *manifestReader) recordWaypointSource(sources *waypointSources, n *docum
 	case kind == "ProxyConfig" && isFromIstioAPI:
 		c := decodeLeniently[waypointpod.ProxyConfig](n)
 		c.Metadata.Namespace = key.Namespace
-		sources.proxyConfigs[key] = c
+		if sources.proxyConfigs[key.Namespace] == nil {
+			sources.proxyConfigs[key.Namespace] = map[string]*waypointpod.ProxyConfig{}
+		}
+		sources.proxyConfigs[key.Namespace][key.Name] = c
 	case kind == "ConfigMap":
 		r.recordWaypointConfigMap(sources, n, key)
 	case kind == "Pod" || isController(kind):
 		template := cmp.Or(n.memberValue("spec").memberValue("template"), n)
 		key.Name = template.memberValue("metadata").memberValue("labels").stringField(GatewayNameLabel)
-		if key.Name == "" {
+		// An evicted pod stays in the cluster, but it gets no requests.
+		phase := n.memberValue("status").stringField("phase")
+		if key.Name == "" || phase == "Failed" || phase == "Succeeded" {
 			return
 		}
 		pod := decodeLeniently[waypointpod.Template](pickMembers(template, "metadata", "spec")).Pod()
@@ -129,8 +134,11 @@ func (w *waypointSources) render(s *Set, g *waypointpod.Gateway) (waypointpod.Po
 		RootNamespace: rootNamespace,
 		Parameters:    w.configMaps[parameters],
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(w.proxyConfigs), compareNames) {
-		sources.ProxyConfigs = append(sources.ProxyConfigs, w.proxyConfigs[key])
+	for _, namespace := range slices.Compact([]string{rootNamespace, g.Metadata.Namespace}) {
+		byName := w.proxyConfigs[namespace]
+		for _, name := range slices.Sorted(maps.Keys(byName)) {
+			sources.ProxyConfigs = append(sources.ProxyConfigs, byName[name])
+		}
 	}
 
 	// Istio's charts use istiod's namespace as the root namespace.
@@ -184,6 +192,8 @@ func (s *Set) waypointPods(key istio.Object) ([]waypointpod.Pod, error) {
 		pod = pod.Reannotated(rendered)
 		if before != nil {
 			pod = pod.Updated(*before, rendered)
+		} else {
+			pod = pod.Completed(rendered)
 		}
 		pods = append(pods, pod)
 	}
@@ -217,27 +227,32 @@ func (s *Set) WaypointRuntime(waypoint istio.Object) query.Waypoint {
 // If a setting is not known, it reports the proxy as unknown, with the strictest value. Any
 // other value lies between that and Envoy, so no decision that depends on it seems definite.
 func (s *Set) readWaypointPods(key istio.Object) (query.Implementation, map[string]string, error) {
-	strictest := map[string]string{proxysetting.TrustedGateways: proxysetting.NoGateway}
 	pods, err := s.waypointPods(key)
 	if err != nil {
-		return "", strictest, err
+		return "", strictestSettings(), err
 	}
 	if len(pods) == 0 {
 		// Only the settings of the mesh and the namespace are known.
 		g := &waypointpod.Gateway{Metadata: waypointpod.Metadata{Namespace: key.Namespace, Name: key.Name}}
 		pod, err := s.resources.waypointSources.render(s, g)
 		if err != nil {
-			return "", strictest, err
+			return "", strictestSettings(), err
 		}
-		return "", pod.Settings(), nil
+		settings, err := commonSettings([]waypointpod.Pod{pod})
+		return "", settings, err
 	}
 
 	implementation, imageErr := implementationOf(pods)
 	settings, err := commonSettings(pods)
 	if err != nil && implementation != query.Envoy {
-		return "", strictest, cmp.Or(imageErr, err)
+		return "", settings, cmp.Or(imageErr, err)
 	}
 	return implementation, settings, imageErr
+}
+
+// strictestSettings returns the values of the [decisionSettings] that allow the least.
+func strictestSettings() map[string]string {
+	return map[string]string{proxysetting.TrustedGateways: proxysetting.NoGateway}
 }
 
 // implementationOf returns the proxy that all pods run.
@@ -259,20 +274,30 @@ func implementationOf(pods []waypointpod.Pod) (query.Implementation, error) {
 	return all[0], nil
 }
 
-// commonSettings returns the [decisionSettings] that all pods have.
-func commonSettings(pods []waypointpod.Pod) (map[string]string, error) {
-	settings := map[string]string{}
+// commonSettings returns the [decisionSettings] that all pods have. If some are not known, it
+// returns the strictest values for those, and the error for the first.
+func commonSettings(pods []waypointpod.Pod) (settings map[string]string, firstErr error) {
+	settings = strictestSettings()
 	for _, name := range decisionSettings {
-		for i, pod := range pods {
-			value, err := pod.Setting(name)
-			if err != nil {
-				return nil, err
-			}
-			if i > 0 && value != settings[name] {
-				return nil, fmt.Errorf("wait until the waypoint's pods all have the same %s", name)
-			}
+		if value, err := commonSetting(pods, name); err == nil {
 			settings[name] = value
+		} else if firstErr == nil {
+			firstErr = err
 		}
 	}
-	return settings, nil
+	return settings, firstErr
+}
+
+func commonSetting(pods []waypointpod.Pod, name string) (common string, _ error) {
+	for i, pod := range pods {
+		value, err := pod.Setting(name)
+		if err != nil {
+			return "", err
+		}
+		if i > 0 && value != common {
+			return "", fmt.Errorf("wait until the waypoint's pods all have the same %s", name)
+		}
+		common = value
+	}
+	return common, nil
 }

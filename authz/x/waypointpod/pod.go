@@ -9,6 +9,7 @@ package waypointpod
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -27,8 +28,9 @@ const (
 	configVariable   = "PROXY_CONFIG"
 	proxyContainer   = "istio-proxy"
 
-	// indirectValue stands for a value in another object. No variable can contain it.
-	indirectValue = "\x00"
+	// openPrefix starts a stand-in for a value that the objects leave open. The rest
+	// is the step that settles it. No real variable can contain this character.
+	openPrefix = "\x00"
 )
 
 // A Template is a Pod, a pod template or a patch for one.
@@ -62,6 +64,8 @@ type Pod struct {
 
 	// These are the three places of a setting, in order of precedence.
 	env, annotated, inConfig map[string]string
+	// patchedEnv is the part of env that patches have set.
+	patchedEnv map[string]string
 
 	hasEnvFrom bool
 	// annotationErr is set if the annotation with the ProxyConfig cannot be read.
@@ -81,6 +85,7 @@ func (p Pod) patched(t *Template) Pod {
 	}
 
 	p.env = settingsIn(p.env) // a copy
+	p.patchedEnv = settingsIn(p.patchedEnv)
 	for _, c := range t.Spec.Containers {
 		if c.Name != proxyContainer {
 			continue
@@ -93,15 +98,23 @@ func (p Pod) patched(t *Template) Pod {
 				p.inConfig, _ = settingsInConfig(v.Value) // istiod generates it
 			case v.Directive == "delete":
 				delete(p.env, v.Name)
+				delete(p.patchedEnv, v.Name)
 			case !strings.HasPrefix(v.Name, SettingPrefix):
 			case v.ValueFrom != nil:
-				p.env[v.Name] = indirectValue
+				p.patchedEnv[v.Name] = openPrefix + stepToInline(v.Name)
 			default:
-				p.env[v.Name] = v.Value
+				p.patchedEnv[v.Name] = v.Value
 			}
 		}
 	}
+	maps.Copy(p.env, p.patchedEnv)
 	return p
+}
+
+// stepToInline returns the advice for a variable whose value is in another object.
+func stepToInline(name string) string {
+	return "give " + name + " a value in the env of the waypoint's container, even an empty one, " +
+		"because valueFrom and envFrom are not read"
 }
 
 func valueOf(s *string) string {
@@ -143,11 +156,15 @@ func settingsIn(variables ...map[string]string) map[string]string {
 
 // Setting returns the value that the proxy in p uses for a GOWAYPOINT_ setting,
 // or "" if it is not set. It returns an error if the value may come from a
-// Secret or another object that the pod refers to, or from an invalid annotation.
+// Secret or another object that the pod refers to, from an invalid annotation, or
+// from either of two ProxyConfigs.
 func (p Pod) Setting(name string) (string, error) {
 	value, isInEnv := p.env[name]
-	if value == indirectValue || (p.hasEnvFrom && !isInEnv) {
-		return "", fmt.Errorf("give %s a value in the env of the waypoint's container, even an empty one, because valueFrom and envFrom are not read", name)
+	if step, isOpen := strings.CutPrefix(value, openPrefix); isOpen {
+		return "", errors.New(step)
+	}
+	if p.hasEnvFrom && !isInEnv {
+		return "", errors.New(stepToInline(name))
 	}
 	if value == "" && p.annotationErr != nil {
 		return "", p.annotationErr
@@ -156,14 +173,16 @@ func (p Pod) Setting(name string) (string, error) {
 }
 
 // Settings returns all the settings to which p itself gives a value. The value is
-// "" if it comes from valueFrom.
+// "" if the objects leave it open, as with valueFrom.
 func (p Pod) Settings() map[string]string {
-	isEmpty := func(_, value string) bool { return value == "" }
-	all := settingsIn(p.inConfig, p.annotated)
-	maps.DeleteFunc(all, isEmpty)
-	for name, value := range p.env {
-		if value != "" {
-			all[name] = strings.TrimPrefix(value, indirectValue)
+	all := map[string]string{}
+	for _, place := range []map[string]string{p.inConfig, p.annotated, p.env} {
+		for name, value := range place {
+			if strings.HasPrefix(value, openPrefix) {
+				all[name] = ""
+			} else if value != "" {
+				all[name] = value
+			}
 		}
 	}
 	return all
@@ -178,6 +197,14 @@ func (p Pod) Reannotated(rendered Pod) Pod {
 	if len(rendered.annotated) > 0 || rendered.annotationErr != nil {
 		p.annotated, p.annotationErr = rendered.annotated, rendered.annotationErr
 	}
+	return p
+}
+
+// Completed returns p, a pod that may be older than the sources of rendered, with
+// the variables that istiod will add. A variable that p has may come from a source
+// that is not known, so only a patch overrides it.
+func (p Pod) Completed(rendered Pod) Pod {
+	p.env = settingsIn(rendered.env, p.env, rendered.patchedEnv)
 	return p
 }
 

@@ -117,13 +117,10 @@ type Sources struct {
 }
 
 // Render returns the pod that istiod deploys for g. It returns an error for an
-// invalid patch, and if istiod would take the oldest of several objects, and the
+// invalid patch, and if istiod would take the oldest of several ConfigMaps, and the
 // choice is open and matters.
 func (s *Sources) Render(g *Gateway) (Pod, error) {
-	variables, err := s.variablesFor(g)
-	if err != nil {
-		return Pod{}, err
-	}
+	variables := s.variablesFor(g)
 	pod := Pod{
 		AnnotatedImage: g.Metadata.Annotations[ImageAnnotation],
 		env:            variables,
@@ -163,7 +160,7 @@ func ChooseDefaults(all []*ConfigMap) (*ConfigMap, error) {
 }
 
 // variablesFor returns the settings in the effective ProxyConfig of g.
-func (s *Sources) variablesFor(g *Gateway) (map[string]string, error) {
+func (s *Sources) variablesFor(g *Gateway) map[string]string {
 	hasNoSelector := func(c *ProxyConfig) bool { return c.Spec.Selector == nil }
 	selectsGateway := func(c *ProxyConfig) bool {
 		labels := map[string]string{gatewayLabel: g.Metadata.Name}
@@ -189,14 +186,18 @@ func (s *Sources) variablesFor(g *Gateway) (map[string]string, error) {
 			return c.Metadata.Namespace != level.namespace || !level.applies(c)
 		})
 		c, err := oldest(all, haveSameSettings)
-		if err != nil {
-			return nil, err
-		}
 		if c != nil {
 			variables = settingsIn(variables, c.Spec.EnvironmentVariables)
 		}
+		if err != nil { // The choice matters only for what no later level overrides.
+			for _, candidate := range all {
+				for name := range settingsIn(candidate.Spec.EnvironmentVariables) {
+					variables[name] = openPrefix + err.Error()
+				}
+			}
+		}
 	}
-	return variables, nil
+	return variables
 }
 
 // patchesSince is the first release that reads patches from ConfigMaps, 1.26.0.

@@ -4,6 +4,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // These tests cover the requests that gowaypoint decides differently than Envoy.
@@ -96,6 +100,7 @@ func TestCommandsPredictTheProxyThatRuns(t *testing.T) {
 	plain := waypointWithImage("")
 	withParameters := strings.Replace(plain, "spec: {", "spec: {infrastructure: {parametersRef: {kind: ConfigMap, name: options}}, ", 1)
 	pod := func(name, image string) string { return waypointPodYAML(name, "", "image: '"+image+"'") }
+	evicted := strings.Replace(pod("old", envoyImage), "spec: {", "status: {phase: Failed}, spec: {", 1)
 	defaults := func(name, image string) string {
 		return strings.Replace(imagePatchYAML(classLabel, image), "name: options, namespace: shop", "name: "+name+", namespace: istio-system", 1)
 	}
@@ -105,6 +110,7 @@ func TestCommandsPredictTheProxyThatRuns(t *testing.T) {
 		{"default for the class", meshWithWaypoint(plain, defaults("a", gowaypointImage)), isDenied},
 		{"parameters", meshWithWaypoint(withParameters, imagePatchYAML("", gowaypointImage)), isDenied},
 		{"pods", meshWithWaypoint(plain, pod("a", gowaypointImage)), isDenied},
+		{"evicted pod", meshWithWaypoint(plain, pod("a", gowaypointImage), evicted), isDenied},
 		{"annotation that is newer than the pods", meshWithWaypoint(waypointWithImage(gowaypointImage), pod("a", envoyImage)), isDenied},
 
 		{"no custom image", meshWithWaypoint(plain), isAllowedOnlyByEnvoy},
@@ -134,6 +140,63 @@ func TestCommandsPredictTheProxyThatRuns(t *testing.T) {
 		commandCase{"default in a file", filesFromManifests(defaults("a", gowaypointImage)), check + " -f m.yaml" + cluster(envoyImage), exitDenied, "DENY"},
 		commandCase{"sidecar", filesFromManifests(sidecarMesh(), policyYAML("p", cartSelector+deniesExactly)), check + " -f m.yaml", exitOK, "ALLOW"},
 	))
+}
+
+// TestSettingsFromSeveralSources covers inputs whose sources disagree, or leave a part open.
+func TestSettingsFromSeveralSources(t *testing.T) {
+	const (
+		front = "cluster.local/ns/web/sa/front"
+		other = "cluster.local/ns/web/sa/other"
+	)
+	office := allowRulesYAML("p", cartTargetRef, "{from: [{source: {remoteIpBlocks: [198.51.100.0/24]}}]}")
+	ours := waypointWithImage(gowaypointImage)
+	listing := func(caller string) string {
+		return "env: [{name: GOWAYPOINT_TRUSTED_GATEWAYS, value: " + caller + "}]"
+	}
+	pod := func(fields string) string {
+		return waypointPodYAML("a", "sidecar.istio.io/proxyImage: '"+gowaypointImage+"'", "image: '"+gowaypointImage+"', "+fields)
+	}
+	patched := func(fields string) string {
+		gateway := strings.Replace(ours, "spec: {", "spec: {infrastructure: {parametersRef: {kind: ConfigMap, name: options}}, ", 1)
+		return gateway + strings.Replace(imagePatchYAML("", ""), `image: ""`, fields, 1)
+	}
+	proxyConfig := func(name, selector, caller string) string {
+		return objectYAML("networking.istio.io/v1beta1", "ProxyConfig", name, "",
+			selector+"environmentVariables: {GOWAYPOINT_TRUSTED_GATEWAYS: "+caller+"}")
+	}
+	competing := proxyConfig("a", "", front) + proxyConfig("b", "", other)
+	specific := proxyConfig("c", "selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: waypoint}}, ", front)
+
+	var all []commandCase
+	for _, c := range []struct{ name, objects, want string }{
+		{"competing ProxyConfigs", ours + competing, "merge ProxyConfig shop/a and shop/b"},
+		{"competing ProxyConfigs for Envoy", waypointWithImage("") + competing, isAllowedOnlyByEnvoy},
+		{"overridden ProxyConfigs", ours + competing + specific, isAllowed},
+		{"pod that shows the choice", ours + competing + pod(listing(front)), isAllowed},
+		{"envFrom", patched("envFrom: [{secretRef: {name: s}}]"), "give GOWAYPOINT_TRUSTED_GATEWAYS a value"},
+		{"envFrom beside the list", patched("envFrom: [{secretRef: {name: s}}], " + listing(front)), isAllowed},
+		{"ProxyConfig that is newer than the pod", ours + proxyConfig("a", "", front) + pod("env: []"), isAllowed},
+		{"pod with a list from elsewhere", ours + proxyConfig("a", "", front) + pod(listing(other)), isDenied},
+		{"patch that is newer than the pod", patched(listing(front)) + pod(listing(other)), isAllowed},
+	} {
+		request := predictedRequest{"web/front", "/", "198.51.100.7"}
+		all = append(all, request.cases(c.name, meshWithWaypoint(c.objects, office), c.want)...)
+	}
+	runCommandCases(t, all)
+}
+
+// TestOverriddenAnnotationInCluster verifies that --cluster reads the ConfigMap that overrides
+// an image. The pods cannot show that if istiod does not copy the annotation to them.
+func TestOverriddenAnnotationInCluster(t *testing.T) {
+	gateway := strings.Replace(waypointWithImage(envoyImage), "spec: {",
+		"spec: {infrastructure: {annotations: {a: b}, parametersRef: {kind: ConfigMap, name: options}}, ", 1)
+	pod := waypointPodYAML("a", "a: b", "image: '"+gowaypointImage+"'")
+	patch := testutil.Must(yaml.YAMLToJSON([]byte(imagePatchYAML("", gowaypointImage))))
+	cluster := fakeKubectl(t, meshWithWaypoint(gateway, pod), policyYAML("p", cartTargetRef+deniesExactly))
+	cluster = editKubectl(t, cluster, "*configmap*)", `*name=options*) printf %s '{"items": [`+string(patch)+"]}' ;;\n*configmap*)")
+	runCommandCases(t, []commandCase{
+		{"check", nil, "check --for shop/cart --source web/front --path /Admin" + cluster, exitDenied, "a backend may read"},
+	})
 }
 
 func TestDumpShowsTheProxy(t *testing.T) {

@@ -11,14 +11,16 @@ import (
 
 // readPodPatches returns the ConfigMaps with which istiod patches the pods of the waypoints
 // among objects. Running pods show their effect, so it reads them only for a waypoint without
-// pods, or if forApply says that files may change the pods. It omits what it cannot read.
+// pods, for one whose pods lack its annotation for the image, or if forApply says that files may
+// change the pods. It omits what it cannot read.
 func readPodPatches(
 	ctx context.Context, k kubectl.Command, objects []kubeObject, istiodNamespace string, forApply bool,
 ) (configMaps [][]byte) {
-	hasPods := map[waypointRef]bool{}
+	annotatedImages := map[waypointRef][]string{} // of each pod
 	for i := range objects {
 		if o := &objects[i]; o.Kind == "Pod" {
-			hasPods[waypointRef{o.namespace(), o.Metadata.Labels[gatewayNameLabel]}] = true
+			w := waypointRef{o.namespace(), o.Metadata.Labels[gatewayNameLabel]}
+			annotatedImages[w] = append(annotatedImages[w], o.Metadata.Annotations[proxyImageAnnotation])
 		}
 	}
 
@@ -26,8 +28,13 @@ func readPodPatches(
 	parameters := map[string][]string{} // by namespace
 	for i := range objects {
 		g := &objects[i]
-		isWaypoint := g.Kind == "Gateway" && g.Spec.GatewayClassName == waypointClass
-		if !isWaypoint || (hasPods[waypointRef{g.namespace(), g.Metadata.Name}] && !forApply) {
+		if g.Kind != "Gateway" || g.Spec.GatewayClassName != waypointClass {
+			continue
+		}
+		images := annotatedImages[waypointRef{g.namespace(), g.Metadata.Name}]
+		isOther := func(image string) bool { return image != g.Metadata.Annotations[proxyImageAnnotation] }
+		hasCurrentPods := len(images) > 0 && !slices.ContainsFunc(images, isOther)
+		if hasCurrentPods && !forApply {
 			continue
 		}
 		needsDefaults = true
