@@ -34,12 +34,16 @@ const newestKnownVersion = V132 + 3
 const oldestSupportedVersion = V124
 
 // ParseVersion parses an Istio version such as "1.27.3", "v1.27" or
-// "1.29.1-distroless". The empty string yields [Newest]. A version without a
-// patch number means the first release of that minor version. A release after
-// the newest known one is treated as that one; use [EffectiveVersion] to detect
-// that case. A version before 1.24 is an error.
+// "1.29.1-distroless". The empty string yields [Newest]. Without a patch number,
+// the newest known minor version means its newest known release, like the default,
+// and an earlier one means its first release. A release after the newest known one
+// is treated as that one; use [EffectiveVersion] to detect that case. A version
+// before 1.24 is an error.
 func ParseVersion(s string) (Version, error) {
-	v, _, err := parseVersion(s)
+	v, hasPatch, err := parseVersion(s)
+	if !hasPatch && v.minor() == newestKnownVersion.minor() {
+		return newestKnownVersion, nil
+	}
 	return min(v, newestKnownVersion), err
 }
 

@@ -7,7 +7,7 @@ func TestParseVersion(t *testing.T) {
 		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": newVersion(27, 3),
 		"1.29.1-distroless": newVersion(29, 1),
 		"1.31.0-rc.0":       newVersion(31, 0), "1.32.0": V132, "1.32.1": newVersion(32, 1),
-		"1.32.9": newestKnownVersion, "1.40.2": newestKnownVersion,
+		"1.32": newestKnownVersion, "1.32.9": newestKnownVersion, "1.40.2": newestKnownVersion,
 		"1.28.300": newVersion(28, 255), "1.300": newestKnownVersion,
 	} {
 		if got, err := ParseVersion(s); err != nil || got != want {

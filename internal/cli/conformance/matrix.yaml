@@ -497,7 +497,7 @@
   - {headers: ["cookie: session=$TOKEN"], signature: wrong, odd: true}
 - name: jwt-output
   feature: outputClaimToHeaders
-  fixedIn: "1.32"
+  fixedIn: "1.32.0"
   jwtRules: [{outputClaimToHeaders: [{header: x-role, claim: role}]}]
   policies: [{rules: [{when: [{key: "request.headers[x-role]", values: [admin]}]}]}]
   allow: [{claims: {role: admin}}]

@@ -112,7 +112,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// predates reports whether v is known to be older than release, if there is one.
+// predates reports whether v is known to be older than release, if there is one. A release
+// of the newest minor version needs its patch number; see [istio.ParseVersion].
 func predates(v istio.Version, release string) bool {
 	return v != unknownVersion && v < must(istio.ParseVersion(release))
 }
