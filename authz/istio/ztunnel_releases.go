@@ -51,6 +51,17 @@ func (v Version) has(c ztunnelChange) bool { return v.hasChange(c.releases()...)
 // Envoy in every release.
 func (v Version) ExpandsAliasesAtZtunnel() bool { return v.has(expandsTrustDomains) }
 
+// AppliesEmptySelectorAtZtunnel reports whether the ztunnel of release v enforces a mesh-wide
+// PeerAuthentication that has a selector without labels. A sidecar does in every release.
+func (v Version) AppliesEmptySelectorAtZtunnel() bool { return v.has(appliesEmptySelector) }
+
+// ChangeOfEmptySelector returns the change in [Version.AppliesEmptySelectorAtZtunnel] among
+// the patch releases of v's minor version. It returns false if they all agree.
+func (v Version) ChangeOfEmptySelector() (PatchChange, bool) {
+	since, other, ok := v.across(appliesEmptySelector)
+	return PatchChange{Subject: "the empty selector", Since: since, Other: other}, ok
+}
+
 // across returns the patch release of v's minor version that brought c, and the nearest
 // release on the other side of c from v. It returns false if all of them agree about c.
 func (v Version) across(c ztunnelChange) (since, other Version, ok bool) {
@@ -107,8 +118,8 @@ func (v Version) ChangesAtZtunnel(p *Policy, trustDomains []string) (changes []P
 	if slices.ContainsFunc(rules, testsTrustDomain) || slices.ContainsFunc(rules, hasAliases) {
 		add(expandsTrustDomains, "the trust domains")
 	}
-	if SelectsNobody(p.Spec.GetSelector()) {
-		add(appliesEmptySelector, "the empty selector")
+	if change, ok := v.ChangeOfEmptySelector(); ok && SelectsNobody(p.Spec.GetSelector()) {
+		changes = append(changes, change)
 	}
 	if action == securityv1beta1.AuthorizationPolicy_DENY && slices.ContainsFunc(rules, hasHTTPOnlyEntry) {
 		add(widensHTTPDenials, "the HTTP attributes")

@@ -38,7 +38,7 @@ func Enforcements(set *manifest.Set) []istio.Enforcement {
 func (l *linter) enforcementOf(p *lintedPolicy) istio.Enforcement {
 	e := l.enforcersOf(p)
 	e.Traps = slices.Clone(e.Traps)
-	e.Traps = append(e.Traps, l.closuresOfUnlistedPods(p, &e)...)
+	e.Traps = append(e.Traps, l.pitfallsOfUnlistedPods(p, &e)...)
 	if p.lockout != nil {
 		// To exempt the waypoint from a widened rule would leave its paths open.
 		if !closesPods(e.Traps, p.lockout.Field) {

@@ -58,6 +58,20 @@ func (l *linter) checkZtunnelTrustDomain(p *lintedPolicy, e *istio.Enforcement) 
 	}
 }
 
+// checkMeshWideMTLS reports the PeerAuthentications that ztunnel ignores in a release that the
+// mesh may run.
+func (l *linter) checkMeshWideMTLS() {
+	if allMatch(l.manifests.Mesh.Releases(), istio.Version.AppliesEmptySelectorAtZtunnel) {
+		return
+	}
+	for _, o := range l.manifests.MeshWideMTLSWithSelector() {
+		l.reportObject(o, findingid.EmptySelector,
+			"The effect of an empty selector ({}) depends on the Istio release. Before 1.30.10, 1.31.6 and 1.32.2, "+
+				"ztunnel ignores this PeerAuthentication in other namespaces, so their pods may accept plaintext.",
+			"Remove the selector to apply the PeerAuthentication to the whole mesh.")
+	}
+}
+
 // isInOtherDomain reports whether the principal wide names a trust domain, and narrow does not
 // start with that. Only an alias can then make wide match all that narrow does.
 func isInOtherDomain(wide, narrow string) bool {
@@ -90,23 +104,62 @@ func (l *linter) isForAmbientNamespace(p *istio.Policy) bool {
 		!l.manifests.IsGateway(p.Namespace, labels) && !l.manifests.SelectsGateway(p.Namespace, labels)
 }
 
-// closuresOfUnlistedPods returns the pitfalls for the DENY rules of p that close pods which
-// are not in the input, although their Namespace shows them to be in ambient mode.
-func (l *linter) closuresOfUnlistedPods(p *lintedPolicy, e *istio.Enforcement) []istio.Pitfall {
-	hasPods := slices.ContainsFunc(e.By, func(by istio.EnforcedBy) bool { return by.Enforcer != istio.ByGateway })
-	if !p.isDeny() || hasPods || len(e.Unknown) == 0 || !l.isForAmbientNamespace(&p.Policy.Policy) {
+// pitfallsOfUnlistedPods returns the pitfalls of p for pods that are not in the input, although
+// their Namespace shows them to be in ambient mode. Those are the DENY rules that close such
+// pods, and the rules whose effect depends on a patch release that is not known.
+func (l *linter) pitfallsOfUnlistedPods(p *lintedPolicy, e *istio.Enforcement) []istio.Pitfall {
+	known := &l.manifests.Mesh
+	dependsOnRelease := len(known.Releases()) > 1 &&
+		len(known.Version.ChangesAtZtunnel(&p.Policy.Policy, l.manifests.TrustDomains())) > 0
+	if !p.isDeny() && !dependsOnRelease {
+		return nil
+	}
+	namespace, ok := l.namespaceOfUnlistedPods(p, e)
+	if !ok {
 		return nil
 	}
 	anyPod := istio.Workload{
-		Namespace: p.Namespace,
+		Namespace: namespace,
 		Name:      "*",
 		Labels:    p.Spec.GetSelector().GetMatchLabels(),
 		Mode:      istio.Ambient,
 	}
-	mesh := istio.Mesh{Version: l.manifests.Mesh.Version, Workloads: []istio.Workload{anyPod}}
+	mesh := istio.Mesh{
+		RootNamespace: l.manifests.RootNamespace(),
+		Version:       known.Version,
+		AnyPatch:      known.AnyPatch,
+		Workloads:     []istio.Workload{anyPod},
+	}
 	return slices.DeleteFunc(mesh.WhoEnforces(&p.Policy.Policy).Traps, func(t istio.Pitfall) bool {
-		return t.ID != findingid.DenyL7AtZtunnel
+		switch t.ID {
+		case findingid.DenyL7AtZtunnel:
+			return false
+		case findingid.L7AtZtunnel, findingid.TrustDomainsAtZtunnel:
+			return !dependsOnRelease
+		}
+		return true
 	})
+}
+
+// namespaceOfUnlistedPods returns a Namespace in ambient mode that may have pods for p, if the
+// input lacks those.
+func (l *linter) namespaceOfUnlistedPods(p *lintedPolicy, e *istio.Enforcement) (string, bool) {
+	if p.Namespace != l.manifests.RootNamespace() {
+		hasPods := slices.ContainsFunc(e.By, func(by istio.EnforcedBy) bool { return by.Enforcer != istio.ByGateway })
+		return p.Namespace, !hasPods && len(e.Unknown) > 0 && l.isForAmbientNamespace(&p.Policy.Policy)
+	}
+
+	// A selector in the root namespace is usually meant for a gateway there.
+	isMeshWide := len(p.targetRefs) == 0 && len(p.Spec.GetSelector().GetMatchLabels()) == 0
+	if !isMeshWide || l.reachesZtunnel(p, e) {
+		return "", false
+	}
+	for _, namespace := range l.manifests.Namespaces() {
+		if l.manifests.DataplaneMode(namespace) == istio.Ambient && len(l.manifests.Workloads(namespace)) == 0 {
+			return namespace, true
+		}
+	}
+	return "", false
 }
 
 // closesPods reports whether one of pitfalls says that ztunnel widens the DENY rule at the

@@ -170,7 +170,7 @@ func (s *Set) Defines(o istio.Object) bool {
 	return s.Service(o) != nil || (o.Kind == "Gateway" && s.GatewayByName(o.Namespace, o.Name) != nil)
 }
 
-// LocationOf returns where the input defines a Gateway or a route.
+// LocationOf returns where the input defines a Gateway, a route or a PeerAuthentication.
 func (s *Set) LocationOf(o istio.Object) SourceLocation {
 	o.Group = ""
 	return s.resources.locations[o]

@@ -10,14 +10,20 @@ import (
 // OtherPatchReleases returns the patch releases of v's minor version in which ztunnel
 // would enforce a policy of sets differently than in v. It has one for each such change.
 func OtherPatchReleases(v istio.Version, sets ...*manifest.Set) (others []istio.Version) {
+	add := func(change istio.PatchChange) {
+		if !slices.Contains(others, change.Other) {
+			others = append(others, change.Other)
+		}
+	}
 	for _, set := range sets {
 		domains := set.TrustDomains()
 		for i := range set.Policies {
 			for _, change := range v.ChangesAtZtunnel(&set.Policies[i].Policy, domains) {
-				if !slices.Contains(others, change.Other) {
-					others = append(others, change.Other)
-				}
+				add(change)
 			}
+		}
+		for _, dependency := range mtlsDependencies(v, set) {
+			add(dependency.PatchChange)
 		}
 	}
 	return others
@@ -26,7 +32,31 @@ func OtherPatchReleases(v istio.Version, sets ...*manifest.Set) (others []istio.
 // A releaseDependency is a policy that can give [Compare] another result in another release.
 type releaseDependency struct {
 	policy policyName
+	// isPeerAuthentication is false if policy is an AuthorizationPolicy.
+	isPeerAuthentication bool
 	istio.PatchChange
+}
+
+// name returns the name of the policy for a message.
+func (d *releaseDependency) name() string {
+	if d.isPeerAuthentication {
+		return "PeerAuthentication " + d.policy.String()
+	}
+	return d.policy.String()
+}
+
+// mtlsDependencies returns the PeerAuthentications of set that ztunnel enforces only in some
+// patch releases of v's minor version.
+func mtlsDependencies(v istio.Version, set *manifest.Set) (all []releaseDependency) {
+	change, ok := v.ChangeOfEmptySelector()
+	if !ok {
+		return nil
+	}
+	for _, o := range set.MeshWideMTLSWithSelector() {
+		name := policyName{o.Namespace, o.Name}
+		all = append(all, releaseDependency{policy: name, isPeerAuthentication: true, PatchChange: change})
+	}
+	return all
 }
 
 // dependsOnRelease returns the policies that can give [Compare] another result with the
@@ -44,6 +74,7 @@ func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Versi
 	}
 	changes := map[policyName]istio.PatchChange{}
 	var atZtunnel Pair[[]istio.Policy]
+	var candidates []releaseDependency // which count only if the results differ
 	for side, revision := range later.all() {
 		ev, err := newRevisionEvaluator(revision, &o)
 		if err != nil {
@@ -60,14 +91,23 @@ func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Versi
 			}
 		}
 		atZtunnel.set(side, affected)
+
+		for _, dependency := range mtlsDependencies(emulated, revision.Manifests) {
+			if dependency.Other == other && !slices.Contains(candidates, dependency) {
+				candidates = append(candidates, dependency)
+			}
+		}
 	}
 
 	edits, policies := diffPolicies(atZtunnel.Before, atZtunnel.After)
 	var dependencies []releaseDependency
 	for _, e := range edits {
-		dependencies = append(dependencies, releaseDependency{e.policy(), changes[e.policy()]})
+		dependencies = append(dependencies, releaseDependency{policy: e.policy(), PatchChange: changes[e.policy()]})
 	}
-	if len(policies) == 0 || dependencies != nil {
+	for _, p := range policies {
+		candidates = append(candidates, releaseDependency{policy: nameOf(&p), PatchChange: changes[nameOf(&p)]})
+	}
+	if len(candidates) == 0 || dependencies != nil {
 		return dependencies, nil
 	}
 
@@ -81,13 +121,11 @@ func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Versi
 		return nil, err
 	}
 	haveSameOutcomes := func(a, b DecisionChange) bool { return a.outcomes() == b.outcomes() }
-	if slices.EqualFunc(current.Changes, next.Changes, haveSameOutcomes) {
+	hasSameChanges := slices.EqualFunc(current.Changes, next.Changes, haveSameOutcomes)
+	if hasSameChanges && current.MissesPlaintext == next.MissesPlaintext {
 		return nil, nil
 	}
-	for _, p := range policies {
-		dependencies = append(dependencies, releaseDependency{nameOf(&p), changes[nameOf(&p)]})
-	}
-	return dependencies, nil
+	return candidates, nil
 }
 
 func (ev *evaluator) isEnforcedByZtunnel(policy *istio.Policy) bool {

@@ -70,7 +70,7 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 		return []inboundConnectionMode{{}}
 	}
 	plaintext := !behindWaypoint && f.clientConnectsWithoutMTLS(p)
-	for _, m := range f.manifests.MTLSModes(w, p.Port) {
+	for _, m := range f.manifests.MTLSModesIn(p.Target.Version, w, p.Port) {
 		t := inboundConnectionMode{appliesWhenText: mtlsModeConditionPrefix + m.Mode, plaintext: plaintext}
 		switch {
 		case m.Mode == manifest.MTLSStrict:
@@ -139,7 +139,7 @@ func (f *pathFinder) mayRejectClient() bool {
 		return slices.ContainsFunc(f.possibleDataplaneModes(&c, true), func(mode istio.Mode) bool {
 			p, _ := f.findInboundProxyOfPods(&c, mode, nil)
 			return p.Target.Workload != nil && p.Enforcer != istio.ByGateway &&
-				slices.ContainsFunc(f.manifests.MTLSModes(p.Target.Workload, p.Port),
+				slices.ContainsFunc(f.manifests.MTLSModesIn(p.Target.Version, p.Target.Workload, p.Port),
 					func(m manifest.MTLSSetting) bool { return m.Mode == manifest.MTLSStrict })
 		})
 	})

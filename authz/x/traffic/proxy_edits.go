@@ -78,7 +78,7 @@ func (r *revision) profileOf(p *proxypath.Proxy) *proxyProfile {
 	profile.jwtRules = digestOfJWTRules(r.Manifests, p)
 	if w := p.Target.Workload; w != nil && p.WaypointIdentity == "" && p.Enforcer != istio.ByGateway {
 		isStrict := func(m manifest.MTLSSetting) bool { return m.Mode == manifest.MTLSStrict }
-		profile.requiresMTLS = slices.ContainsFunc(r.Manifests.MTLSModes(w, p.Port), isStrict)
+		profile.requiresMTLS = slices.ContainsFunc(r.Manifests.MTLSModesIn(p.Target.Version, w, p.Port), isStrict)
 	}
 
 	if r.proxies == nil || len(r.proxies) >= maxCachedProxies {

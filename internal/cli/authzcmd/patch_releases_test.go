@@ -73,8 +73,73 @@ func TestEmptySelectorOpensOlderReleases(t *testing.T) {
 		{"diff in 1.32.3", edit, diffFiles + " --istio 1.32.3", exitOK, "(proved)"},
 		{"lint", after, "lint m.yaml", exitDenied, "[empty-selector]"},
 		{"lint in 1.31.4", after, "lint m.yaml --istio 1.31.4", exitDenied, "[empty-selector]"},
+		{"lint in 1.32", after, "lint m.yaml --istio 1.32", exitDenied, "[empty-selector]"},
 		{"lint in 1.32.3", after, "lint m.yaml --istio 1.32.3", exitOK, "![empty-selector]"},
 		{"lint in 1.33", after, "lint m.yaml --istio 1.33", exitOK, "![empty-selector]"},
+	})
+}
+
+// TestEmptySelectorOfPeerAuthentication verifies that older releases of ztunnel ignore such
+// a selector only in a mesh-wide PeerAuthentication.
+func TestEmptySelectorOfPeerAuthentication(t *testing.T) {
+	const (
+		check   = "check m.yaml --for shop/cart --istio="
+		finding = "PeerAuthentication istio-system/default [empty-selector]"
+		depends = "the empty selector of PeerAuthentication istio-system/default"
+	)
+	strict := func(name, selector string) string {
+		return objectYAML("security.istio.io/v1", "PeerAuthentication", name, "", selector+"mtls: {mode: STRICT}")
+	}
+	plain, withSelector := strict("istio-system/default", ""), strict("istio-system/default", "selector: {}, ")
+	meshWide := filesFromManifests(ambientMesh(), withSelector)
+	fixed := filesFromManifests(ambientMesh(), plain)
+	withoutLabels := filesFromManifests(ambientMesh(), strict("istio-system/default", "selector: {matchLabels: {}}, "))
+	withNull := filesFromManifests(ambientMesh(), strict("istio-system/default", "selector: null, "))
+	inNamespace := filesFromManifests(ambientMesh(), strict("default", "selector: {}, "))
+	edit := diffSides(ambientMesh()+plain, ambientMesh()+withSelector)
+	noPlaintext := policyYAML("p", cartSelector+", action: DENY, rules: [{from: [{source: {notPrincipals: ['*']}}]}]")
+	hiddenEdit := diffSides(ambientMesh()+withSelector+noPlaintext, ambientMesh()+withSelector)
+	noWeb := policyYAML("p", cartSelector+", action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]")
+	runCommandCases(t, []commandCase{
+		{"default", meshWide, check, exitDenied, "DENY"},
+		{"1.31.6", meshWide, check + "1.31.6", exitDenied, "DENY"},
+		{"1.31.5", meshWide, check + "1.31.5", exitOK, "ALLOW"},
+		{"no labels in 1.31.5", withoutLabels, check + "1.31.5", exitOK, "ALLOW"},
+		{"null in 1.31.5", withNull, check + "1.31.5", exitDenied, "DENY"},
+		{"namespace in 1.31.5", inNamespace, check + "1.31.5", exitDenied, "DENY"},
+		{"sidecar in 1.31.5", filesFromManifests(sidecarMesh(), withSelector), check + "1.31.5", exitDenied, "DENY"},
+		{"fixed in 1.31.5", fixed, check + "1.31.5", exitDenied, "DENY"},
+
+		{"lint", meshWide, "lint m.yaml", exitDenied, finding},
+		{"lint in 1.31.5", meshWide, "lint m.yaml --istio 1.31.5", exitDenied, finding},
+		{"lint in 1.32.3", meshWide, "lint m.yaml --istio 1.32.3", exitOK, "!" + finding},
+		{"lint of a namespace", inNamespace, "lint m.yaml", exitOK, "![empty-selector]"},
+		{"lint after its hint", fixed, "lint m.yaml", exitOK, "!" + finding},
+
+		{"diff", edit, diffFiles, exitError, depends},
+		{"diff in 1.31.5", edit, diffFiles + " --istio 1.31.5", exitDenied, "DENIED -> ALLOWED"},
+		{"diff in 1.32.3", edit, diffFiles + " --istio 1.32.3", exitOK, "!" + depends},
+		{"diff of a hidden edit", hiddenEdit, diffFiles, exitError, depends},
+		{"diff of another edit", added(ambientMesh()+withSelector, noWeb), diffFiles, exitDenied, "!" + depends},
+	})
+}
+
+// TestLintWithoutAmbientPods covers an input in which only a Namespace shows the ambient mode.
+func TestLintWithoutAmbientPods(t *testing.T) {
+	const denial = "action: DENY, rules: [{to: [{operation: {methods: [PUT]}}]}]"
+	ambient := shopNamespaceYAML("istio.io/dataplane-mode: ambient") + "---\nmeshConfig: {trustDomain: cluster.local}\n"
+	meshWide := policyYAML("istio-system/p", denial)
+	forGateway := policyYAML("istio-system/p", "selector: {matchLabels: {app: edge}}, "+denial)
+	local := filesFromManifests(ambient, policyYAML("p", denial))
+	domains := filesFromManifests(ambient, policyYAML("p", "rules: [{from: [{source: {trustDomains: [cluster.local]}}]}]"))
+	runCommandCases(t, []commandCase{
+		{"mesh-wide", filesFromManifests(ambient, meshWide), "lint m.yaml", exitDenied, "[deny-l7-at-ztunnel]"},
+		{"mesh-wide with sidecars", filesFromManifests(sidecarMesh(), meshWide), "lint m.yaml --disable l7-on-tcp-port", exitOK, "!at-ztunnel]"},
+		{"selector in the root namespace", filesFromManifests(ambient, forGateway), "lint m.yaml", exitOK, "!at-ztunnel]"},
+		{"1.31", local, "lint m.yaml --istio 1.31", exitDenied, "[l7-at-ztunnel]"},
+		{"1.31.4", local, "lint m.yaml --istio 1.31.4", exitOK, "[not-at-waypoint]"},
+		{"trust domains", domains, "lint m.yaml", exitDenied, "[trust-domains-at-ztunnel]"},
+		{"trust domains in 1.32.3", domains, "lint m.yaml --istio 1.32.3", exitOK, "!at-ztunnel]"},
 	})
 }
 
@@ -100,6 +165,7 @@ func TestHTTPDenialAtZtunnel(t *testing.T) {
 		{"lint, behind a waypoint", filesFromManifests(behindWaypoint, leftover), "lint m.yaml", exitDenied, outage},
 		{"lint does not exempt the waypoint", filesFromManifests(behindWaypoint, leftover), "lint m.yaml", exitDenied, "!Then exempt"},
 		{"lint, with sidecars", filesFromManifests(sidecarMesh(), leftover), "lint m.yaml --disable path-bypass,l7-on-tcp-port", exitOK, "!ztunnel"},
+		{"lint in 1.32", plain, "lint m.yaml --istio 1.32", exitDenied, outage},
 		{"lint in 1.31.5", plain, "lint m.yaml --istio 1.31.5", exitDenied, "denies nothing"},
 		{"diff", added(ambientMesh(), leftover), diffFiles, exitError, "the HTTP attributes of shop/p"},
 		{"diff in 1.32.3", added(ambientMesh(), leftover), diffFiles + " --istio 1.32.3", exitDenied, "ALLOWED -> DENIED"},
@@ -107,6 +173,7 @@ func TestHTTPDenialAtZtunnel(t *testing.T) {
 	}
 	for release, isClosed := range map[string]bool{
 		"": true, "1.27": false, "1.30.10": false, "1.31.5": false, "1.31.6": true, "1.32.1": false, "1.32.2": true, "1.33.0": true,
+		"1.31": false, "1.32": true,
 	} {
 		flag := " --istio=" + release
 		leftoverCase := commandCase{"check in " + release, plain, request + "/items" + flag, exitOK, "ALLOW"}
