@@ -61,12 +61,13 @@ func TestDiffOfNewNamespaceBehindUnevaluatedRoute(t *testing.T) {
 		return commit(oneFile("m.yaml", before), oneFile("ns.yaml", added))
 	}
 	plain, enrolled := shopNamespaceYAML(""), shopNamespaceYAML(sidecarInjectionLabel)
+	disabled := shopNamespaceYAML("istio-injection: disabled")
 	protected := ingress + cartDeploymentYAML("") + denyPathYAML("deny", "/admin")
 	runCommandCases(t, []commandCase{
 		{"no policy on the pods", add(ingress, plain), "diff a b", exitOK, "!incomplete"},
 		{"enrolled, without a policy on the pods", add(ingress, enrolled), "diff a b", exitOK, "!incomplete"},
 		{"namespace of a client", add(ingress+plain+client, strings.ReplaceAll(plain, "shop", "web")), "diff a b", exitOK, "!incomplete"},
-		{"not enrolled, with a policy on the pods", add(protected, shopNamespaceYAML("istio-injection: disabled")), "diff a b", exitDenied, "-> ALLOWED"},
+		{"not enrolled, with a policy on the pods", add(protected, disabled), "diff a b --istio 1.32.3", exitDenied, "-> ALLOWED"},
 	})
 }
 
