@@ -30,7 +30,7 @@ var pathPatterns = []string{
 	"/cart", "/cart/", "/Cart", "//cart", "/orders/ID", "/orders/ID/items", "/users/NAME", "/users/NAME/",
 	"/verify/JWT", "/verify/JWT/now", "/JWT", "/t-JWT", "/login?code=SECRET&next=%2Fcart", "/login?t=JWT",
 	"/cart;jsessionid=SECRET", "/orders/ID;jsessionid=SECRET", "/orders/ID/items;jsessionid=SECRET", "/shop;v=ID/cart",
-	"/reset/token=SECRET/now", "/api/f%3Faccess_token=SECRET", "/api/g%3Fsig%3DSECRET/x",
+	"/reset/token=SECRET/now", "/invite/token=SECRET%2FSECRET", "/api/f%3Faccess_token=SECRET", "/api/g%3Fsig%3DSECRET/x",
 	"/lake/region_key=NAME/latest", "/odata/Orders(OrderKey=ID)/Items",
 	"/projects/team%2FNAME", "/projects/team%2FNAME/issues/ID", "/users/NAME%2Ftokens", "/img/https:%2F%2Fcdn%2FNAME.png",
 	"/docs/NAME;.css", "/docs/a%20NAME", "/docs/NAME%5CNAME", "/docs/NAME%252FNAME", "/docs/./NAME", "/docs/NAME.",
