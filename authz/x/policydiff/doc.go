@@ -34,6 +34,11 @@
 //     edit that changes the decision for a request to the same name and port. If it is
 //     capped, it still omits some combinations of an edited rule with others.
 //
+// # Single requests
+//
+// An [EditFinder] says whether an edit can concern one request of a log. It shares the
+// table of settings with stage 4, and implements "waypoint authz replay --before".
+//
 // # Terms
 //
 //   - A revision is the manifests from before or after the edit, and a side selects one.

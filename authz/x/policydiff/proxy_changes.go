@@ -6,11 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	securityv1beta1 "istio.io/api/security/v1beta1"
-
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
@@ -98,10 +95,7 @@ func (ev *evaluator) compareWaypoints(was *query.Waypoint, p *proxypath.Proxy) (
 
 // decidesWith reports whether a policy that passes test can decide a request at p.
 func (ev *evaluator) decidesWith(p *proxypath.Proxy, test policyTest) bool {
-	return slices.ContainsFunc(ev.enforcedPolicies, func(policy istio.Policy) bool {
-		isAudit := policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_AUDIT
-		return !isAudit && !manifest.IsDryRun(&policy) && p.Target.IsSelectedBy(policy.Namespace, policy.Spec) && test(&policy)
-	})
+	return slices.ContainsFunc(p.EnforcedPolicies(ev.Manifests), func(policy istio.Policy) bool { return test(&policy) })
 }
 
 func describeProxy(w *query.Waypoint) string {

@@ -30,10 +30,10 @@ func FindResourceEdits(before, after PolicyRevision, o ResourceOptions) (edits [
 	return edits, settings
 }
 
-// DependentPolicies returns the policies of after whose effect on a logged request depends
+// dependentPolicies returns the policies of after whose effect on a logged request depends
 // on a changed setting in a way that evaluating this request does not show. It maps the
 // namespace and name of each to such a setting.
-func DependentPolicies(before, after PolicyRevision) map[istio.Object]string {
+func dependentPolicies(before, after PolicyRevision) map[istio.Object]string {
 	// The settings that Compare evaluates are then left out.
 	e := newResourceEdits(before, after, ResourceOptions{FoundChanges: true})
 	dependents := map[istio.Object]string{}

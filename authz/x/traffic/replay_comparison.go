@@ -5,15 +5,17 @@ import (
 	"strconv"
 	"strings"
 
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/internal/redact"
 )
 
 // This file compares two results for one log entry. Equal decisions do not show that an
-// edit is harmless, because a log lacks tokens and other attributes. A request therefore
-// may change if an added or removed rule can match it, or if a setting of its proxies has
-// changed. That proves nothing about a rewritten rule, but it misses no change.
+// edit is harmless, because a log lacks tokens and other attributes. Package policydiff
+// then says whether the edit can concern the request.
 
 // A Change holds the old and the new result of a logged request.
 type Change struct {
@@ -26,20 +28,17 @@ type Change struct {
 // A Comparison finds out whether the edit between two sets of manifests may change a
 // logged request. It is not safe for concurrent use.
 type Comparison struct {
-	before, after revision
+	before, after *Replayer
+	edits         *policydiff.EditFinder
 	// otherReleases has a comparison for each other patch release that may be in use.
 	otherReleases []*Comparison
-	editedRules   map[ruleEditKey]*ruleMatcher
 }
 
 // NewComparison returns the comparison of two replayers. If anyPatch is true, the mesh may
 // run any patch release of their version of Istio.
 func NewComparison(before, after *Replayer, anyPatch bool) *Comparison {
-	dependents := policydiff.DependentPolicies(before.policyRevision(), after.policyRevision())
-	c := &Comparison{
-		before: revision{Replayer: before},
-		after:  revision{Replayer: after, dependents: dependents},
-	}
+	edits := policydiff.NewEditFinder(before.policyRevision(), after.policyRevision(), matchMaskedPaths)
+	c := &Comparison{before: before, after: after, edits: edits}
 	if !anyPatch {
 		return c
 	}
@@ -73,10 +72,10 @@ func (c *Comparison) Compare(e *LogEntry, before, after ReplayResult) (Change, b
 	for _, other := range c.otherReleases {
 		if found == nil && other.mayChange(e) {
 			release := other.after.TargetOptions.Version.String()
-			found = &cause{
-				text:      "ztunnel enforces the policies differently in Istio " + release,
-				dependsOn: "patch release of Istio",
-				remedy:    "Istio's patch release is not known: name yours, as in --istio " + release,
+			found = &policydiff.PossibleChange{
+				Cause:     "ztunnel enforces the policies differently in Istio " + release,
+				DependsOn: "patch release of Istio",
+				Remedy:    "Istio's patch release is not known: name yours, as in --istio " + release,
 			}
 		}
 	}
@@ -84,12 +83,12 @@ func (c *Comparison) Compare(e *LogEntry, before, after ReplayResult) (Change, b
 		return Change{Before: before, After: after}, false
 	}
 
-	change := Change{Before: before.withProviders(), After: after.withProviders(), Cause: found.text}
+	change := Change{Before: before.withProviders(), After: after.withProviders(), Cause: found.Cause}
 	if change.After.Decision != Unknown {
-		change.After = undecidedBecauseOfInput(found.dependsOn)
+		change.After = undecidedBecauseOfInput(found.DependsOn)
 	}
-	if found.remedy != "" {
-		change.After.remedies = func() []string { return []string{found.remedy} }
+	if found.Remedy != "" {
+		change.After.remedies = func() []string { return []string{found.Remedy} }
 	}
 	return change, true
 }
@@ -135,51 +134,21 @@ func (r *ReplayResult) withProviders() ReplayResult {
 }
 
 // findCause returns why e may change although its results are equal, or nil if it cannot.
-func (c *Comparison) findCause(e *LogEntry, before, after *ReplayResult) *cause {
-	old, current := before.bestCase, after.bestCase
-	compare := func(i, k int) *cause {
-		return c.compareProxies(e, after, old.Results[i], current.Results[k])
-	}
-	if len(old.Paths) == 1 && len(current.Paths) == 1 {
-		return compare(0, 0)
-	}
-	if found := findUnmatchedPath(old.Paths, current.Paths, compare); found != nil {
-		return found
-	}
-	return findUnmatchedPath(current.Paths, old.Paths, func(k, i int) *cause { return compare(i, k) })
+func (c *Comparison) findCause(e *LogEntry, before, after *ReplayResult) *policydiff.PossibleChange {
+	return c.edits.Find(&policydiff.PartialRequest{
+		Results:        policydiff.Pair[*proxypath.AuthzResultsByPath]{Before: before.bestCase, After: after.bestCase},
+		IsDenied:       after.Decision == Denied,
+		IsAllowed:      after.Decision == Allowed,
+		AsksProvider:   len(after.providers) > 0,
+		MayBePlaintext: e.ClientIdentity == "" && !e.atWaypoint && !e.loggedByClientProxy,
+		HasOwnAddress:  e.UnloggedClientIP.IsValid(),
+	})
 }
 
-// findUnmatchedPath returns a cause unless each of own has an equivalent among others.
-// compare gets an index in each list.
-//
-// An edit can regroup the pods, so paths correspond by their pods and not by their position.
-// Pods that others lack, such as those of a new workload, may match any path.
-func findUnmatchedPath(own, others []proxypath.ProxySequence, compare func(i, k int) *cause) *cause {
-	for i := range own {
-		allPods := own[i].Pods
-		if len(allPods) == 0 {
-			allPods = []proxypath.PodsInMode{{}}
-		}
-		for _, pods := range allPods {
-			corresponds := func(other proxypath.ProxySequence) bool {
-				hasPods := len(own[i].Pods) == 0 || slices.Contains(other.Pods, pods)
-				return hasPods && other.Setup == own[i].Setup && other.Backend == own[i].Backend
-			}
-			hasCounterpart := slices.ContainsFunc(others, corresponds)
-
-			var found *cause
-			for k := range others {
-				if hasCounterpart && !corresponds(others[k]) {
-					continue
-				}
-				if found = compare(i, k); found == nil {
-					break
-				}
-			}
-			if found != nil {
-				return found
-			}
-		}
+// matchMaskedPaths returns the test for the paths whose masked parts a rule of spec compares.
+func matchMaskedPaths(spec *securityv1beta1.AuthorizationPolicy) func(path string) bool {
+	checker := newMaskedPathChecker(spec)
+	return func(path string) bool {
+		return strings.Contains(path, redact.Placeholder) && len(checker.doubtfulPatterns(path)) > 0
 	}
-	return nil
 }

@@ -8,8 +8,8 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/internal/redact"
 )
 
@@ -136,19 +136,7 @@ func compileOperations(operations []PolicyRuleOperation) (authz.Chain, error) {
 			})
 		}
 	}
-	return compileAlone(&securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}})
-}
-
-// compileAlone returns the rules of a sidecar whose only policy is spec.
-func compileAlone(spec *securityv1beta1.AuthorizationPolicy) (authz.Chain, error) {
-	const namespace = "generated"
-	policy := istio.Policy{Namespace: namespace, Name: "rule", Spec: spec}
-	pod := &istio.Workload{Namespace: namespace, Mode: istio.HasSidecar}
-	rules, err := istio.Compile([]istio.Policy{policy}, istio.Target{Workload: pod})
-	if err != nil {
-		return nil, err
-	}
-	return rules.Chain()
+	return proxypath.CompileAlone(&securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}})
 }
 
 // admitsRequest reports whether gowaypoint allows a request under chain. path is that

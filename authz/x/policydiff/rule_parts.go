@@ -1,8 +1,6 @@
-package traffic
+package policydiff
 
 import (
-	"strings"
-
 	"google.golang.org/protobuf/proto"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
@@ -10,7 +8,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
-	"github.com/gowaypoint/gowaypoint/internal/redact"
 )
 
 // This file finds the rules that an edit adds or removes, and says whether they can match
@@ -22,7 +19,7 @@ type ruleParts map[rulePartKey]*securityv1beta1.Operation
 
 // A rulePartKey is equal for parts that have the same effect.
 type rulePartKey struct {
-	action              policyAction
+	action              securityv1beta1.AuthorizationPolicy_Action
 	provider, namespace string
 	// rule and operation are digests of the other conditions.
 	rule, operation string
@@ -85,11 +82,11 @@ type ruleMatcher struct {
 	// matchesAll is true if a part has no condition, or if the parts cannot be compiled.
 	matchesAll bool
 	// chain denies the matching requests. It is nil if there are no parts.
-	chain  authz.Chain
-	masked *maskedPathChecker
+	chain               authz.Chain
+	dependsOnMaskedText func(path string) bool
 }
 
-func newRuleMatcher(parts ruleParts) *ruleMatcher {
+func newRuleMatcher(parts ruleParts, masked MaskedPathTest) *ruleMatcher {
 	if len(parts) == 0 {
 		return &ruleMatcher{}
 	}
@@ -106,8 +103,8 @@ func newRuleMatcher(parts ruleParts) *ruleMatcher {
 		Action: securityv1beta1.AuthorizationPolicy_DENY,
 		Rules:  []*securityv1beta1.Rule{rule},
 	}
-	chain, err := compileAlone(spec)
-	return &ruleMatcher{matchesAll: err != nil, chain: chain, masked: newMaskedPathChecker(spec)}
+	chain, err := proxypath.CompileAlone(spec)
+	return &ruleMatcher{matchesAll: err != nil, chain: chain, dependsOnMaskedText: masked(spec)}
 }
 
 // mayMatch reports whether a part can match the request of r, whatever the log lacks.
@@ -123,6 +120,5 @@ func (m *ruleMatcher) mayMatch(r *proxypath.ProxyResult) bool {
 
 	request := *r.Request
 	request.CheckReadings = r.MayRunGowaypoint()
-	isMasked := strings.Contains(request.Path, redact.Placeholder)
-	return !m.chain.Decide(&request).Allowed || (isMasked && len(m.masked.doubtfulPatterns(request.Path)) > 0)
+	return !m.chain.Decide(&request).Allowed || m.dependsOnMaskedText(request.Path)
 }
