@@ -25,7 +25,9 @@ type restriction struct {
 // findLiftedRestrictions returns the policies with a restriction whose removal no change
 // shows. reaching holds for the requests that may reach gowaypoint, and passing for those
 // that Envoy would then allow.
-func (pr *prover) findLiftedRestrictions(edited Pair[[]dnf.ExpandedRule], reaching, passing solver.Formula) []policyName {
+func (pr *prover) findLiftedRestrictions(
+	edited Pair[[]dnf.ExpandedRule], reaching, passing solver.Formula,
+) []policyName {
 	s := pr.solver
 	var policies []policyName
 	remaining := map[string]solver.Formula{} // by provider
@@ -37,7 +39,8 @@ func (pr *prover) findLiftedRestrictions(edited Pair[[]dnf.ExpandedRule], reachi
 				remaining[provider] = pr.remainingRestrictions(provider)
 			}
 			lifted := s.And(r.requests, -remaining[provider])
-			return pr.isPossible(lifted, reaching) && !pr.isPossible(lifted, passing) && pr.isPossible(r.others, passing)
+			hasNoEffectOnEnvoy := pr.isPossible(lifted, reaching) && !pr.isPossible(lifted, passing)
+			return hasNoEffectOnEnvoy && pr.isPossible(r.others, passing)
 		}
 
 		name := nameOf(rule.Policy())

@@ -51,7 +51,8 @@ func (pr *prover) tryNamedReadings() error {
 		reaching = append(reaching, pr.solver.And(pr.solver.Or(reached...), members))
 		passing = append(passing, pr.solver.And(pr.solver.Or(passed...), members))
 	}
-	pr.found.report.liftedRestrictions = pr.findLiftedRestrictions(edited, pr.solver.Or(reaching...), pr.solver.Or(passing...))
+	lifted := pr.findLiftedRestrictions(edited, pr.solver.Or(reaching...), pr.solver.Or(passing...))
+	pr.found.report.liftedRestrictions = lifted
 
 	for i := range rules {
 		for _, named := range pr.namedRequests(&rules[i]) {

@@ -95,7 +95,8 @@ func (ev *evaluator) compareWaypoints(was *query.Waypoint, p *proxypath.Proxy) (
 
 // decidesWith reports whether a policy that passes test can decide a request at p.
 func (ev *evaluator) decidesWith(p *proxypath.Proxy, test policyTest) bool {
-	return slices.ContainsFunc(p.EnforcedPolicies(ev.Manifests), func(policy istio.Policy) bool { return test(&policy) })
+	passes := func(policy istio.Policy) bool { return test(&policy) }
+	return slices.ContainsFunc(p.EnforcedPolicies(ev.Manifests), passes)
 }
 
 func describeProxy(w *query.Waypoint) string {
@@ -144,7 +145,8 @@ func (u *Uncompared) addProxyChanges(results []taskResult) {
 		case c.setting != "":
 			subject := c.setting + " of waypoint " + c.waypoint
 			u.add(subject, fmt.Sprintf("the policies of %s depend on a setting that changed, but was not compared: %s", list, subject), content...)
-			u.Settings = slices.DeleteFunc(u.Settings, func(name string) bool { return strings.Contains(name, c.setting) })
+			isReported := func(name string) bool { return strings.Contains(name, c.setting) }
+			u.Settings = slices.DeleteFunc(u.Settings, isReported)
 		case c.affectsPolicies:
 			u.add("proxy of waypoint "+c.waypoint,
 				fmt.Sprintf("requests to %s move from %s to %s at waypoint %s, and Envoy allows some paths, hosts and forwarded addresses that gowaypoint denies",

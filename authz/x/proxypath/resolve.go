@@ -184,7 +184,8 @@ func (e *Evaluator) tryFacts(r *Resolution, facts MissingFacts, decide Decider) 
 	var withFacts string
 	deciding, examples, err := facts.Try(r.Query, func(trial query.Query) (_ string, err error) {
 		// The request as given has been decided for Envoy. A log would repeat that for each line.
-		if isAsGiven := len(facts) == 1 && facts[0].Fact == WaypointProxy && trial.Prediction == r.Query.Prediction; isAsGiven {
+		lacksOnlyProxy := len(facts) == 1 && facts[0].Fact == WaypointProxy
+		if lacksOnlyProxy && trial.Prediction == r.Query.Prediction {
 			withFacts = r.outcome
 			return withFacts, nil
 		}

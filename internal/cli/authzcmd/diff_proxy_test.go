@@ -17,7 +17,9 @@ func TestDiffReportsReturnToEnvoy(t *testing.T) {
 	const returns = "move from gowaypoint to Envoy at waypoint shop/waypoint, and Envoy allows"
 	byPath := denyRuleYAML("admin", operationRule("paths: ['/admin*']"))
 	images := func(before, after, policy string) map[string]string {
-		return diffSides(meshWithWaypoint(waypointWithImage(before), policy), meshWithWaypoint(waypointWithImage(after), policy))
+		return diffSides(
+			meshWithWaypoint(waypointWithImage(before), policy),
+			meshWithWaypoint(waypointWithImage(after), policy))
 	}
 	toEnvoy := func(policy string) map[string]string { return images(gowaypointImage, "", policy) }
 	withOther := meshWithWaypoint(waypointWithImage(gowaypointImage), gatewayYAML("other", "istio-waypoint", ""), byPath)
@@ -67,7 +69,9 @@ func TestDiffWithholdsProofForLiftedRestrictions(t *testing.T) {
 	const lifted, proved = "restricts fewer paths or hosts", "(proved)"
 	css := allowRulesYAML("css", cartTargetRef, operationRule("paths: ['*.css']"))
 	edit := func(image, before, after string) map[string]string {
-		return diffSides(meshWithWaypoint(waypointWithImage(image), before), meshWithWaypoint(waypointWithImage(image), after))
+		return diffSides(
+			meshWithWaypoint(waypointWithImage(image), before),
+			meshWithWaypoint(waypointWithImage(image), after))
 	}
 	deny := func(fields string) string { return css + denyRuleYAML("php", operationRule(fields)) }
 	onOurs := func(before, after string) map[string]string { return edit(gowaypointImage, before, after) }

@@ -174,7 +174,8 @@ func (r *RuleResult) verifyHiddenKeys(ctx context.Context, template Request, run
 					return fmt.Errorf("the dump hides the secret of the issuer %q, and no token could be sent: %w", set.issuer, err)
 				}
 				wrong, intended := &results[0], &results[1]
-				if !wrong.isTokenRejected() || intended.HTTPStatus == 0 || intended.isTokenRejected() || intended.isRateLimited {
+				isAccepted := intended.HTTPStatus != 0 && !intended.isTokenRejected() && !intended.isRateLimited
+				if !isAccepted || !wrong.isTokenRejected() {
 					return fmt.Errorf("%s does not show that it has the secret of the issuer %q: a token that is signed with it got status %d, and a forged one %d",
 						replica, set.issuer, intended.HTTPStatus, wrong.HTTPStatus)
 				}
