@@ -3,7 +3,9 @@ package admin
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -90,8 +92,8 @@ func BenchmarkDumpLargeListener(b *testing.B) {
 			a := testutil.Any(l)
 			b.ReportAllocs()
 			for b.Loop() {
-				d := &configDumpWriter{w: new(discardWriter)}
-				d.writeMessage(redactResource(a).ProtoReflect(), "")
+				d := &configDumpWriter{encoder: jsontext.NewEncoder(io.Discard)}
+				d.writeMessage(redactResource(a).ProtoReflect())
 				if d.err != nil {
 					b.Fatal(d.err)
 				}
@@ -99,10 +101,6 @@ func BenchmarkDumpLargeListener(b *testing.B) {
 		})
 	}
 }
-
-type discardWriter struct{}
-
-func (*discardWriter) Write(b []byte) (int, error) { return len(b), nil }
 
 // TestDumpHandlesLargeExtension verifies that an extension of more than a
 // megabyte, such as the routes of a very large Service, does not truncate the
