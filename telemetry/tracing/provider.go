@@ -4,8 +4,10 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"runtime"
 	"sync"
 	"time"
+	"weak"
 
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	"google.golang.org/protobuf/proto"
@@ -164,6 +166,17 @@ func (p *Provider) acquireExporter(
 	}
 	e.refCount++
 	return e, nil
+}
+
+// releaseExporterAfter releases the exporter of t once t has been garbage collected. It
+// keeps neither p nor the exporter alive, because Options.Dial may refer to t.
+func (p *Provider) releaseExporterAfter(t *Tracer) {
+	provider := weak.Make(p)
+	runtime.AddCleanup(t, func(exporter weak.Pointer[refCountedSpanExporter]) {
+		if p, e := provider.Value(), exporter.Value(); p != nil && e != nil {
+			p.releaseExporter(e)
+		}
+	}, weak.Make(t.exporter))
 }
 
 // releaseExporter decrements the reference count of e. When the count reaches

@@ -31,7 +31,14 @@ func (m *WeakMap[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, error
 		m.entries = map[K]weak.Pointer[V]{}
 	}
 	m.entries[key] = weak.Make(v)
-	runtime.AddCleanup(v, m.deleteCollected, key)
+
+	// A cleanup keeps alive whatever it refers to, and the owner of m may refer to v.
+	owner := weak.Make(m)
+	runtime.AddCleanup(v, func(key K) {
+		if m := owner.Value(); m != nil {
+			m.deleteCollected(key)
+		}
+	}, key)
 	return v, nil
 }
 
