@@ -513,6 +513,10 @@ func (e *exchange) abortResponse(err error) {
 			t.cause = reason.cause
 			t.timeoutEndReason = reason
 		}
+		if invalid := message.AsMalformed(err); invalid != nil && reason == endReasonProtocolError {
+			t.cause = failures.BadAnswer // such as trailers beyond a limit
+			t.err = invalid
+		}
 		if reason == endReasonConnTerminated && e.fwd.lease.Stream.Version() != message.HTTP2 {
 			reason = endReasonProtocolError // the HTTP/1.1 body ended prematurely
 		}

@@ -321,9 +321,12 @@ func (r *messageReader) readTrailers(wait bool) error {
 	for {
 		u, err := r.findHeaderSection(r.bufferedBytes(), &r.trailerEndSearchOffset)
 		if u != nil {
-			return r.consumeTrailers(u)
+			err = r.consumeTrailers(u)
 		}
-		if err != nil || !wait {
+		if m := message.AsMalformed(err); m != nil && (m.IsHeadersTooLarge() || m.IsTooManyHeaders()) {
+			return m.InTrailers()
+		}
+		if u != nil || err != nil || !wait {
 			return err
 		}
 		if err := r.fillBuffer(); err != nil {

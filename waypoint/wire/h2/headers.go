@@ -312,7 +312,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	s := b.stream
 	v := &s.recv
 	if b.tooLarge {
-		b.markMalformed("response headers exceed SETTINGS_MAX_HEADER_LIST_SIZE")
+		b.markMalformed(b.limitError().Reason)
 	}
 	status := head.Status
 	final := status >= 200
@@ -371,7 +371,7 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 func (c *Conn) handleTrailers(b *headerBlock, head *message.Head) (*message.Head, error) {
 	s := b.stream
 	if b.tooLarge {
-		b.markMalformed("the trailers are larger than SETTINGS_MAX_HEADER_LIST_SIZE")
+		b.markMalformed(b.limitError().InTrailers().Reason)
 	}
 	if !b.endStream {
 		b.markMalformed("trailers without END_STREAM")
