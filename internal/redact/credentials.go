@@ -6,7 +6,6 @@ import (
 	"unicode"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // This file recognizes the credentials in a request, for outputs that keep all other
@@ -148,17 +147,17 @@ func maskParameters(target string, tokenParams []string, decodeValues bool) stri
 // isCredentialParameter reports whether an equals sign in a URL assigns a credential. text
 // precedes that sign, and rest follows it.
 func isCredentialParameter(text, rest string, isInPath bool, tokenParams []string) bool {
-	const delimiters = "/?&;#"
 	// Decoding may reveal the separators of a nested URL.
-	text = pathnorm.Decode(text[max(strings.LastIndexAny(text, delimiters), 0):])
-	separator := strings.LastIndexAny(text, delimiters)
+	text = pathnorm.Decode(text[max(lastDelimiterIndex(text), 0):])
+	separator := lastDelimiterIndex(text)
 	name := text[separator+1:]
 	isInSegment := isInPath && separator >= 0 && text[separator] == '/'
 	isNextKeyOfSegment := isInPath && separator < 0 && strings.Contains(name, ",")
 	if !isInSegment && !isNextKeyOfSegment {
 		return IsCredentialName(name) || slices.Contains(tokenParams, name)
 	}
-	name = name[strings.LastIndexAny(name, "(,")+1:] // as in Orders(OrderKey=7,Line=1)
+	// A segment can have a list of keys, as in Orders(OrderKey=7,Line=1).
+	name = name[max(strings.LastIndexByte(name, '('), strings.LastIndexByte(name, ','))+1:]
 	if !IsCredentialName(name) {
 		return false
 	}
@@ -166,6 +165,18 @@ func isCredentialParameter(text, rest string, isInPath bool, tokenParams []strin
 		return !isOrdinaryKey(rest)
 	}
 	return !isAmbiguousName(name) || looksGenerated(pathnorm.Decode(before(rest, "&/;?=,")))
+}
+
+// lastDelimiterIndex returns the index of the last byte of text after which a parameter's
+// name can start, or -1. For short text, it is much faster than [strings.LastIndexAny].
+func lastDelimiterIndex(text string) int {
+	for i := len(text) - 1; i >= 0; i-- {
+		switch text[i] {
+		case '/', '?', '&', ';', '#':
+			return i
+		}
+	}
+	return -1
 }
 
 const (
@@ -195,8 +206,7 @@ func isLabelOrNumber(value string) bool {
 	if len(value) > maxOrdinaryKeyBytes {
 		return false
 	}
-	isNumber := strings.Trim(value, "0123456789") == ""
-	return isNumber || (isLabel(value) && !hasSecretWord(strings.ToLower(value)))
+	return isNumber(value) || (isLabel(value) && !hasSecretWord(strings.ToLower(value)))
 }
 
 // These are the lengths of the shortest words that [looksGenerated] accepts.
@@ -207,23 +217,22 @@ const (
 	minMixedCaseBytes = 12
 )
 
-const uuidBytes = 36
-
-var uuidPattern = lazyregexp.New(`[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}`)
-
 // looksGenerated reports whether value has a UUID or a long word that mixes letters and
 // digits, as an API key does.
 func looksGenerated(value string) bool {
 	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 	for word := range strings.FieldsFuncSeq(value, isSeparator) {
+		if len(word) < minMixedCaseBytes {
+			continue
+		}
 		isMixed := strings.ContainsFunc(word, unicode.IsLetter) && strings.ContainsFunc(word, unicode.IsDigit)
 		hasBothCases := strings.ContainsFunc(word, unicode.IsLower) && strings.ContainsFunc(word, unicode.IsUpper)
-		isLong := len(word) >= minGeneratedBytes || (len(word) >= minMixedCaseBytes && hasBothCases)
+		isLong := len(word) >= minGeneratedBytes || hasBothCases
 		if isLong && isMixed {
 			return true
 		}
 	}
-	return len(value) >= uuidBytes && uuidPattern().MatchString(value)
+	return hasUUID(value)
 }
 
 // maxDecodings limits the cost of a value that is encoded again and again. Each redirect
@@ -233,6 +242,9 @@ const maxDecodings = 6
 // nestsCredential reports whether value is a URL or a JSON object with a credential, at
 // any depth of encoding.
 func nestsCredential(value string, tokenParams []string) bool {
+	if span(value, isBase64URL) == len(value) { // as most values are
+		return false
+	}
 	for decodings := 0; ; decodings++ {
 		decoded := pathnorm.Decode(value)
 		if decoded == value {
@@ -243,9 +255,8 @@ func nestsCredential(value string, tokenParams []string) bool {
 		}
 		value = decoded
 	}
-	hasUserInfo := strings.Contains(value, "@") && userInfoPattern().MatchString(value)
 	hasJSONMember := strings.Contains(value, `":`) && namesCredential(value)
-	return hasUserInfo || hasJSONMember || maskParameters(value, tokenParams, false) != value
+	return hasUserInfo(value) || hasJSONMember || maskParameters(value, tokenParams, false) != value
 }
 
 // maskEncodedQuery masks the end of target's path if that is an encoded query with a
@@ -317,8 +328,6 @@ func MaskJWTs(text string) string {
 		text = text[end:]
 	}
 }
-
-var userInfoPattern = lazyregexp.New(`://[^/?#"]*@`)
 
 // namesCredential reports whether text, such as a JSON object, sets a credential by name.
 func namesCredential(text string) bool {

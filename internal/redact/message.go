@@ -1,6 +1,8 @@
 package redact
 
 import (
+	"iter"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
@@ -20,16 +22,23 @@ const (
 	prefixBytes = 16
 	// separators end a word, both in a value and in a message.
 	separators = " \t\r\n;&,=?\"\\"
-	// removed marks a removed word until [Message.String] expands it. It is too
-	// short for a later word to match.
-	removed = "\x00"
+	// longValueBytes is the length from which it pays to notice a repeated header.
+	longValueBytes = 256
 )
 
 // A Message is text that may quote a request, such as the error of a script or
 // an application. Its methods remove the request's values. They cannot find a
 // value that the author has transformed, so the proxy's own sentences must not
 // quote values in the first place.
-type Message struct{ text string }
+type Message struct {
+	text  string
+	index messageIndex
+	// removed has a position in each word to remove.
+	removed positionSet
+	// longHeaders holds names and values that have been removed. A caller passes a request
+	// both as it was received and as it is now.
+	longHeaders [][2]string
+}
 
 // NewMessage returns a Message with up to 600 bytes of text.
 func NewMessage(text string) Message {
@@ -37,11 +46,50 @@ func NewMessage(text string) Message {
 		// A word that is cut could be too short to be recognized.
 		text = text[:strings.LastIndexAny(text[:maxMessageBytes], separators)+1] + "…"
 	}
-	return Message{text}
+	return Message{text: text, index: newMessageIndex(text)}
 }
 
 // String returns the text, with a [Placeholder] for each removed word.
-func (m *Message) String() string { return strings.ReplaceAll(m.text, removed, Placeholder) }
+func (m *Message) String() string {
+	if m.removed == (positionSet{}) {
+		return m.text
+	}
+	var b strings.Builder
+	copied := 0
+	for start, end := range words(m.text) {
+		for i := start; i < end; i++ {
+			if m.removed.has(i) {
+				b.WriteString(m.text[copied:start])
+				b.WriteString(Placeholder)
+				copied = end
+				break
+			}
+		}
+	}
+	return b.String() + m.text[copied:]
+}
+
+// words yields the start and end of each text between separators.
+func words(text string) iter.Seq2[int, int] {
+	return func(yield func(start, end int) bool) {
+		for i := 0; i < len(text); i++ {
+			start := i
+			for i < len(text) && !separatorBytes[text[i]] {
+				i++
+			}
+			if i > start && !yield(start, i) {
+				return
+			}
+		}
+	}
+}
+
+var separatorBytes = func() (t [256]bool) {
+	for _, c := range []byte(separators) {
+		t[c] = true
+	}
+	return t
+}()
 
 // RemoveHeader removes the words of a header's value, unless the header is
 // harmless. name must be in lowercase.
@@ -49,6 +97,13 @@ func (m *Message) RemoveHeader(name, value string) {
 	if IsHarmlessHeader(name) && MaskJWTs(value) == value {
 		return
 	}
+	if header := [2]string{name, value}; len(value) >= longValueBytes {
+		if slices.Contains(m.longHeaders, header) {
+			return
+		}
+		m.longHeaders = append(m.longHeaders, header)
+	}
+
 	switch name {
 	case ":path", "x-envoy-original-path":
 		path, query, _ := strings.Cut(value, "?")
@@ -73,60 +128,47 @@ func (m *Message) RemoveHeader(name, value string) {
 // were sent and decoded.
 func (m *Message) removePairs(list, separator string) {
 	for pair := range strings.SplitSeq(list, separator) {
+		if len(pair) < minWordBytes {
+			continue
+		}
 		_, value, _ := strings.Cut(pair, "=")
 		if strings.Trim(value, "=") == "" { // a value without a name, possibly with base64 padding
 			value = pair
 		}
 		m.removeWords(value)
-		for _, encoded := range [...]string{value, strings.ReplaceAll(value, "+", " ")} {
-			if decoded := pathnorm.Decode(encoded); decoded != value {
-				m.removeWords(decoded)
+		if strings.Contains(value, "%") {
+			m.removeWords(pathnorm.Decode(value))
+		}
+		if strings.Contains(value, "+") { // a space in a form
+			for part := range strings.SplitSeq(value, "+") {
+				m.removeWords(pathnorm.Decode(part))
 			}
 		}
 	}
 }
 
 func (m *Message) removeWords(value string) {
-	for word := range strings.FieldsFuncSeq(value, func(r rune) bool { return strings.ContainsRune(separators, r) }) {
-		if len(word) >= minWordBytes {
-			m.removeWord(word[:min(len(word), prefixBytes)])
-		}
-		// A message may quote only the secret of USER:SECRET.
-		_, secret, _ := strings.Cut(word, ":")
-		isAddress := strings.HasPrefix(secret, "//") || strings.Trim(secret, "0123456789") == ""
-		if len(secret) >= minWordBytes && !isAddress {
-			m.removeWord(secret[:min(len(secret), prefixBytes)])
-		}
-	}
-}
-
-// removeWord removes each word of the message that contains part.
-func (m *Message) removeWord(part string) {
-	for from := 0; ; {
-		i := strings.Index(m.text[from:], part)
-		if i < 0 {
-			return
-		}
-		start := from + i
-		end := start + len(part)
-		if len(part) < minEmbeddedBytes && (m.isAlphanumeric(start-1) || m.isAlphanumeric(end)) {
-			from = end
+	for start, end := range words(value) {
+		word := value[start:end]
+		if len(word) < minWordBytes {
 			continue
 		}
-		start = strings.LastIndexAny(m.text[:start], separators) + 1
-		rest := ""
-		if n := strings.IndexAny(m.text[end:], separators); n >= 0 {
-			rest = m.text[end+n:]
+		m.removeWord(word)
+
+		// A message may quote only the secret of USER:SECRET.
+		_, secret, _ := strings.Cut(word, ":")
+		if len(secret) < minWordBytes {
+			continue
 		}
-		m.text = m.text[:start] + removed + rest
-		from = start
+		isAddress := strings.HasPrefix(secret, "//") || isNumber(secret)
+		if !isAddress {
+			m.removeWord(secret)
+		}
 	}
 }
 
-func (m *Message) isAlphanumeric(i int) bool {
-	if i < 0 || i >= len(m.text) {
-		return false
-	}
-	c := m.text[i]
-	return ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
+// removeWord removes each word of the message that contains the start of word.
+func (m *Message) removeWord(word string) {
+	part := word[:min(len(word), prefixBytes)]
+	m.index.find(part, len(part) < minEmbeddedBytes, &m.removed)
 }

@@ -84,7 +84,7 @@ func replaceParameters(path, replacement string) string {
 // that encode a URL twice send the semicolon as %3B.
 func parametersIndex(s string) int {
 	for i := range len(s) {
-		if s[i] == ';' || strings.HasPrefix(s[i:], "%3B") || strings.HasPrefix(s[i:], "%3b") {
+		if s[i] == ';' || (s[i] == '%' && encodedAt(s, i, 0, "3b") >= 0) {
 			return i
 		}
 	}

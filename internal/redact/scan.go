@@ -79,9 +79,84 @@ func pathSeparators(part string) iter.Seq2[int, int] {
 }
 
 // isBase64URL reports whether c is in the alphabet of a JWT's parts.
-func isBase64URL(c byte) bool {
-	isLetter := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
-	return isLetter || ('0' <= c && c <= '9') || c == '_' || c == '-'
+func isBase64URL(c byte) bool { return isAlphanumeric(c) || c == '_' || c == '-' }
+
+func isAlphanumeric(c byte) bool { return isLetter(c) || isDigit(c) }
+func isLetter(c byte) bool       { return isLower(c) || isUpper(c) }
+func isLower(c byte) bool        { return 'a' <= c && c <= 'z' }
+func isUpper(c byte) bool        { return 'A' <= c && c <= 'Z' }
+func isDigit(c byte) bool        { return '0' <= c && c <= '9' }
+func isHexDigit(c byte) bool     { return isDigit(c) || ('a' <= c|0x20 && c|0x20 <= 'f') }
+
+// span returns the number of bytes at the start of s that are in a class.
+func span(s string, isInClass func(byte) bool) (n int) {
+	for n < len(s) && isInClass(s[n]) {
+		n++
+	}
+	return n
+}
+
+// isNumber reports whether s has only digits.
+func isNumber(s string) bool { return span(s, isDigit) == len(s) }
+
+// isLabel reports whether text is a short value such as "canary", "v2" or "team-a".
+func isLabel(text string) bool {
+	if len(text) > maxLabelBytes {
+		return false
+	}
+	for text != "" {
+		length := span(text, isAlphanumeric)
+		switch {
+		case length > 0 && isWord(text[:length]):
+			text = text[length:]
+		case length == 0 && strings.IndexByte("-_.:,=\x00", text[0]) >= 0:
+			text = text[1:]
+		default:
+			return false
+		}
+	}
+	return true
+}
+
+// isWord reports whether s, which has only letters and digits, matches the expression [word].
+func isWord(s string) bool {
+	letters := span(s, isLetter)
+	if digits := s[letters:]; digits != "" {
+		return letters <= 2 && len(digits) <= 4 && isNumber(digits)
+	}
+	isName := len(s) <= 13 && span(s[1:], isLower) == len(s)-1
+	isAbbreviation := len(s) <= 6 && span(s, isUpper) == len(s)
+	return isName || isAbbreviation
+}
+
+// hasUUID reports whether text contains a UUID.
+func hasUUID(text string) bool {
+	const form = "xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx"
+	for ; len(text) >= len(form); text = text[1:] {
+		// The hyphens rule out most positions.
+		isUUID := text[8] == '-' && text[13] == '-' && text[18] == '-' && text[23] == '-'
+		for i := 0; isUUID && i < len(form); i++ {
+			isUUID = form[i] == '-' || isHexDigit(text[i])
+		}
+		if isUUID {
+			return true
+		}
+	}
+	return false
+}
+
+// hasUserInfo reports whether text contains a URL with a user name.
+func hasUserInfo(text string) bool {
+	if !strings.Contains(text, "@") {
+		return false
+	}
+	for found := true; found; {
+		_, text, found = strings.Cut(text, "://")
+		if strings.Contains(before(text, `/?#"`), "@") {
+			return true
+		}
+	}
+	return false
 }
 
 // skipBase64 returns the end of the base64 text at s[i], without and with its padding.

@@ -14,7 +14,8 @@ import (
 const DumpPlaceholder = "[redacted]"
 
 var (
-	queryPattern = lazyregexp.New(`\?(?:[^"\\]|\\.)*`)
+	userInfoPattern = lazyregexp.New(`://[^/?#"]*@`)
+	queryPattern    = lazyregexp.New(`\?(?:[^"\\]|\\.)*`)
 	// passwordPattern matches USER:PASSWORD@HOST, but not IMAGE:TAG@sha256:DIGEST.
 	passwordPattern = lazyregexp.New(`:[^\s@]+@(?:[^s]|s[^h]|sh[^a]|sha[^25])`)
 	schemePattern   = lazyregexp.New(`(?i)^(?:basic|bearer)(?: (\S*))?$`)
@@ -57,7 +58,7 @@ func HoldsCredential(name, value string) bool {
 	if match := schemePattern().FindStringSubmatch(value); match != nil && hasOwnText(match[1]) {
 		return true
 	}
-	return userInfoPattern().MatchString(value) || passwordPattern().MatchString(value) || setsCredential(value)
+	return hasUserInfo(value) || passwordPattern().MatchString(value) || setsCredential(value)
 }
 
 // RegexHoldsCredential is like [HoldsCredential] for a regular expression that the
@@ -84,7 +85,7 @@ func MayHoldCredential(name, value string) bool {
 // URLHoldsCredential reports whether the parts that [URL] removes may hold a credential.
 func URLHoldsCredential(url string) bool {
 	_, query, _ := strings.Cut(operatorPattern().ReplaceAllLiteralString(url, copied), "?")
-	return userInfoPattern().MatchString(url) || !arePlainPairs(query, "&")
+	return hasUserInfo(url) || !arePlainPairs(query, "&")
 }
 
 // isNamedCredential reports whether name makes value a credential.
@@ -155,8 +156,6 @@ const (
 )
 
 var (
-	// labelPattern matches a value such as "canary", "v2" or "team-a".
-	labelPattern = lazyregexp.New(`^[-_.:,=\x00]*(?:` + word + `(?:[-_.:,=\x00]+` + word + `)*[-_.:,=\x00]*)?$`)
 	// addressPattern matches a URL, a path or a host name that consists of words.
 	addressPattern = lazyregexp.New(`^(?:https?://|/|\x00|(?:` + addressWord + `[-.])*` + addressWord + `\.[a-z]+\b)` +
 		`[-_.:/\x00]*(?:` + addressWord + `[-_.:/\x00]+)*` + addressWord + `?$`)
@@ -173,8 +172,4 @@ func isPlain(text string) bool {
 		isAddress := addressPattern().MatchString(address) && !strings.Contains(query, "?") && arePlainPairs(query, "&")
 		return !isLabel(field) && !isAddress
 	})
-}
-
-func isLabel(text string) bool {
-	return len(text) <= maxLabelBytes && labelPattern().MatchString(text)
 }
