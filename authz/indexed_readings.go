@@ -45,28 +45,48 @@ func hasEscapes(text string) bool {
 	return strings.ContainsFunc(text, func(c rune) bool { return c == '%' || c > unicode.MaxASCII })
 }
 
-// addPathReadings adds the readings in the scope of e to v, which holds the path,
-// followed by query.
-func (c *attributeCache) addPathReadings(v *requestAttributeValues, e *requestEvaluator, query string) {
+// addPathReadings adds the readings in the scope of e to v, which holds the path, and
+// perhaps its query.
+func (c *attributeCache) addPathReadings(v *requestAttributeValues, e *requestEvaluator) {
 	switch {
 	case e.scope == noReadings && !e.policySet.hasOtherSpellings:
-	case e.scope != oneReading:
+	case e.scope != oneReading, e.reading.isUnknown:
 		v.noneOneOrMany = valueWithReadings
-	case e.reading.isUnknown:
-		v.noneOneOrMany = unknownValue
 	case e.reading.grantsAnySpelling:
 		v.noneOneOrMany = ambiguousValue // such clauses are filed only as they are written
+	case v.firstValue != e.normalizedPath.path:
+		v.noneOneOrMany = ambiguousValue // copying a query to each form can cost more than a scan
 	default:
-		start := len(c.multiValueBuffer)
-		c.multiValueBuffer = append(c.multiValueBuffer, v.firstValue, e.reading.Path+query)
-		if e.reading.untrimmed != "" {
-			c.multiValueBuffer = append(c.multiValueBuffer, e.reading.untrimmed+query)
-		}
-		if e.policySet.restrictsByPath {
-			c.appendSpellings(e.reading.Path, query)
-			c.appendSpellings(e.reading.comparable, query)
-		}
-		c.storeUnique(v, start)
+		c.collectOneReading(v, e)
+	}
+}
+
+// collectOneReading stores the values of e.reading in v, which holds the path as it was sent.
+func (c *attributeCache) collectOneReading(v *requestAttributeValues, e *requestEvaluator) {
+	r, rs := &e.reading, e.normalizedPath.readings
+	isShared := rs != nil && len(v.firstValue) >= longPathBytes
+	if isShared && rs.indexValues == nil {
+		rs.indexValues = make([][]string, len(rs.each))
+	}
+	if isShared && rs.indexValues[r.position] != nil {
+		v.valuesIfMultiple = rs.indexValues[r.position]
+		v.noneOneOrMany = multipleValues
+		return
+	}
+
+	// Shared values need buffers of their own, because c is reused.
+	if isShared {
+		c = &attributeCache{}
+	}
+	start := len(c.multiValueBuffer)
+	c.multiValueBuffer = append(c.multiValueBuffer, v.firstValue, r.Path, cmp.Or(r.untrimmed, r.Path))
+	if isShared || e.policySet.restrictsByPath {
+		c.appendSpellings(r.Path, "")
+		c.appendSpellings(r.comparable, "")
+	}
+	c.storeUnique(v, start)
+	if isShared {
+		rs.indexValues[r.position] = v.valuesIfMultiple
 	}
 }
 
@@ -78,7 +98,7 @@ func (c *attributeCache) collectPathReadings(v *requestAttributeValues, e *reque
 		v.noneOneOrMany = singleValue
 		return
 	}
-	if p.readings != nil && p.readings.isUnknown() {
+	if p.readings != nil && (p.readings.isUnknown() || query != "") {
 		v.noneOneOrMany = ambiguousValue
 		return
 	}
@@ -86,11 +106,11 @@ func (c *attributeCache) collectPathReadings(v *requestAttributeValues, e *reque
 	if p.spelling == pathnorm.Complex || !isOnlyPath || e.policySet.grantsByPath {
 		c.multiValueBuffer = append(c.multiValueBuffer, v.firstValue)
 	}
-	c.appendSpellings(p.path, query)
+	if p.readings == nil || p.comparable != p.path {
+		c.appendSpellings(p.path, query)
+	}
 	if p.readings != nil {
-		for _, form := range p.readings.allForms() {
-			c.multiValueBuffer = append(c.multiValueBuffer, form+lowerASCII(query))
-		}
+		c.multiValueBuffer = append(c.multiValueBuffer, p.readings.allForms()...)
 	}
 	v.valuesIfMultiple = c.multiValueBuffer[start:]
 	v.noneOneOrMany = multipleValues
@@ -99,20 +119,31 @@ func (c *attributeCache) collectPathReadings(v *requestAttributeValues, e *reque
 // appendSpellings appends each trimmed form of a path, followed by query, in
 // lowercase.
 func (c *attributeCache) appendSpellings(path, query string) {
-	for form := range pathnorm.Trimmed(path) {
-		start := len(c.lowercaseBuffer)
-		c.lowercaseBuffer = append(c.lowercaseBuffer, form...)
-		c.lowercaseBuffer = append(c.lowercaseBuffer, query...)
-		lower := c.lowercaseBuffer[start:]
-		for i, b := range lower {
-			if 'A' <= b && b <= 'Z' {
-				lower[i] = lowerByte(b)
-			}
+	if query == "" { // Trimming needs no copy, then.
+		for form := range pathnorm.Trimmed(c.lowercase(path, "")) {
+			c.multiValueBuffer = append(c.multiValueBuffer, form)
 		}
-		// Skipping the copy is safe because a lookup does not retain the string, and these
-		// bytes are not modified until the cache is released.
-		c.multiValueBuffer = append(c.multiValueBuffer, unsafe.String(unsafe.SliceData(lower), len(lower)))
+		return
 	}
+	for form := range pathnorm.Trimmed(path) {
+		c.multiValueBuffer = append(c.multiValueBuffer, c.lowercase(form, query))
+	}
+}
+
+// lowercase returns path and query in lowercase. The result is valid until c is released.
+func (c *attributeCache) lowercase(path, query string) string {
+	start := len(c.lowercaseBuffer)
+	c.lowercaseBuffer = append(c.lowercaseBuffer, path...)
+	c.lowercaseBuffer = append(c.lowercaseBuffer, query...)
+	lower := c.lowercaseBuffer[start:]
+	for i, b := range lower {
+		if 'A' <= b && b <= 'Z' {
+			lower[i] = lowerByte(b)
+		}
+	}
+	// Skipping the copy is safe because a lookup does not retain the string, and these
+	// bytes are not modified until the cache is released.
+	return unsafe.String(unsafe.SliceData(lower), len(lower))
 }
 
 // addHostReadings is like addPathReadings for the host.

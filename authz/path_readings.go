@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
@@ -20,12 +21,31 @@ type PrefixRewrite struct {
 	Climbs bool
 }
 
-// A ReadingCache keeps the readings of the path that was evaluated last, so that
-// explaining a decision does not build them again. It retains that path. The zero
+// A ReadingCache keeps the readings of the path that was evaluated last, so that other
+// policy sets and an explanation do not build them again. It retains that path. The zero
 // value is empty. A ReadingCache is not safe for concurrent use.
 type ReadingCache struct {
+	pathBudget
+
 	source   readingSource
 	readings *pathReadings
+}
+
+// pathBudget is unexported, so that embedding it adds nothing to the API.
+type pathBudget = setup.PathBudget
+
+// longPathBytes is the length from which the forms of a path take longer to compute than
+// a cache for them takes to allocate.
+const longPathBytes = 256
+
+// withReadingCache returns r, or a copy with a cache if it lacks one and has a long path.
+func (r *Request) withReadingCache() *Request {
+	if r.ReadingCache != nil || len(r.Path) < longPathBytes || strings.Contains(r.Path[:longPathBytes], "?") {
+		return r
+	}
+	cached := *r
+	cached.ReadingCache = &ReadingCache{}
+	return &cached
 }
 
 // A readingSource holds the attributes from which the readings of a path are built.
@@ -33,6 +53,8 @@ type readingSource struct {
 	path    string // as policies see it
 	sent    string // with its parameters, even if policies do not see them
 	rewrite PrefixRewrite
+	// isOverBudget is true if other paths of the same request leave no room for readings.
+	isOverBudget bool
 }
 
 // A pathReading is one way to interpret a request's path.
@@ -44,7 +66,8 @@ type pathReading struct {
 	cause     ReadingCause
 	// splitsSegment is true if Path has the slash that a rewrite puts into a segment.
 	splitsSegment bool
-	// isUnknown is true for a reading without a Path, which stands for any path.
+	// isUnknown is true for a reading without a Path, which stands for any path in
+	// pathReadings.outline.
 	isUnknown bool
 }
 
@@ -62,19 +85,27 @@ func (r pathReading) mustBeAllowed(keepsSlashes bool) bool {
 	return r.DropsParameters || r.splitsSegment
 }
 
-// pathReadings holds the readings of a path, other than the path itself.
+// pathReadings holds the readings of a path, other than the path itself. Each form is
+// computed once, for all clauses, policy sets and addresses.
 type pathReadings struct {
 	comparable string // of the path itself
 	// list has a single element if one of the readings is unknown.
-	list []pathReading
+	list    []pathReading
+	outline pathOutline // of that element
+
 	// forms holds the trimmed forms of the path and of list, in lowercase. It is nil
 	// until allForms is called.
 	forms []string
+	// each holds the path, list and their trimmed forms. It is nil until eachReading is
+	// called.
+	each []pathReading
+	// indexValues holds the values by which an index has looked up each of those.
+	indexValues [][]string
 }
 
 func (rs *pathReadings) isUnknown() bool { return len(rs.list) == 1 && rs.list[0].isUnknown }
 
-// allForms returns rs.forms, which are computed once for all clauses.
+// allForms returns rs.forms.
 func (rs *pathReadings) allForms() []string {
 	if rs.forms != nil {
 		return rs.forms
@@ -93,6 +124,22 @@ func (rs *pathReadings) allForms() []string {
 	return rs.forms
 }
 
+// eachReading returns the path of p, its readings and their trimmed forms. If p has no
+// readings, it appends to the empty slice storage.
+func (p *normalizedRequestPath) eachReading(storage []pathReading) []pathReading {
+	sent := pathReading{Reading: pathnorm.Reading{Path: p.path}, comparable: p.comparable}
+	rs := p.readings
+	switch {
+	case rs == nil:
+		return appendTrimmed(append(storage, sent))
+	case rs.isUnknown():
+		return rs.list
+	case rs.each == nil:
+		rs.each = appendTrimmed(append([]pathReading{sent}, rs.list...))
+	}
+	return rs.each
+}
+
 // loadReadings fills the fields of p for the readings of the request of e. The path
 // must be known.
 func (p *normalizedRequestPath) loadReadings(e *requestEvaluator) {
@@ -106,12 +153,14 @@ func (p *normalizedRequestPath) loadReadings(e *requestEvaluator) {
 	}
 	p.spelling = pathnorm.SpellingOf(source.sent)
 	p.comparable = p.path
+	isSlowToRespell := p.spelling != pathnorm.Plain && len(p.path) >= longPathBytes
 	mayHaveReadings := p.spelling == pathnorm.Complex || source.splitsSegment() || r.Rewrite.Climbs
-	if !mayHaveReadings || !e.checksReadings() {
+	if (!mayHaveReadings && !isSlowToRespell) || !e.checksReadings() {
 		return
 	}
 	p.spelling = pathnorm.Complex
 	if cache := r.ReadingCache; cache != nil {
+		source.isOverBudget = mayHaveReadings && setup.IsExceeded(&cache.pathBudget)
 		p.readings = cache.get(source)
 	} else {
 		p.readings = source.build()
@@ -132,22 +181,45 @@ func (c *ReadingCache) get(source readingSource) *pathReadings {
 // build returns the readings of s. It returns nil if there are
 // none, and if a clause can cheaply test the path in any spelling by itself.
 func (s readingSource) build() *pathReadings {
-	list, ok := appendReadings(nil, s.sent)
-	if ok && s.rewrite != (PrefixRewrite{}) {
-		list, ok = s.appendRewritten(list)
-	}
+	list, ok := s.listReadings()
 	if !ok {
-		return &pathReadings{comparable: s.path, list: list}
+		unknown := &pathReadings{comparable: s.path, list: list}
+		if list[0].cause == CausePathLimit {
+			unknown.outline = s.outline()
+		}
+		return unknown
 	}
 	comparable := pathnorm.Comparable(s.path)
 	isSlowToTrim := len(s.path)-len(strings.TrimRight(s.path, "/. ")) > 2
-	if len(list) == 0 && comparable == s.path && !isSlowToTrim {
+	if len(list) == 0 && comparable == s.path && !isSlowToTrim && len(s.path) < longPathBytes {
 		return nil
 	}
 	for i := range list {
 		list[i].comparable = pathnorm.Comparable(list[i].Path)
 	}
 	return &pathReadings{comparable: comparable, list: list}
+}
+
+// listReadings is like appendReadings for all readings of s. The limit depends only on the
+// request, so that no policy set, such as a dry run, can change the decision of another.
+func (s readingSource) listReadings() (list []pathReading, ok bool) {
+	if s.isOverBudget {
+		return unknownReading(CausePathLimit), false
+	}
+	list, ok = appendReadings(nil, s.sent)
+	if !ok || s.rewrite == (PrefixRewrite{}) {
+		return list, ok
+	}
+
+	list, ok = s.appendRewritten(list)
+	totalLength := 0
+	for i := range list {
+		totalLength += len(list[i].Path)
+	}
+	if totalLength > pathnorm.MaxAmbiguousBytes {
+		return unknownReading(CausePathLimit), false
+	}
+	return list, ok
 }
 
 func unknownReading(cause ReadingCause) []pathReading {
@@ -194,6 +266,9 @@ func (s readingSource) appendRewritten(list []pathReading) (_ []pathReading, ok 
 		return list, true
 	}
 	rewritten := s.rewrite.Replacement + rest
+	if !splits && !pathnorm.MayClimb(rewritten) {
+		return list, true // list has the equivalent of each reading
+	}
 	served, ok := appendReadings([]pathReading{{Reading: pathnorm.Reading{Path: rewritten}}}, rewritten)
 	if !ok {
 		return served, false

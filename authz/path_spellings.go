@@ -15,7 +15,21 @@ import (
 type pathTest struct {
 	pattern  *Pattern // if nil, template is set
 	template *Template
-	query    string // with its "?"; follows the path for a clause on the header :path
+	query    string // follows the path for a clause on the header :path
+}
+
+// decidingPartOf returns as much of a query as p can compare, so that a long one is not
+// copied for each reading of the path.
+func (p *Pattern) decidingPartOf(query string) string {
+	// In the form for any spelling, an invalid byte takes three.
+	length := min(len(query), 3*len(p.textToMatch)+1)
+	switch p.matchOp {
+	case opExact, opPrefix:
+		return query[:length]
+	case opSuffix:
+		return query[len(query)-length:]
+	}
+	return query
 }
 
 func (t pathTest) matches(path string) bool {
@@ -83,6 +97,9 @@ func escapePath(path string) string {
 	for i := range len(path) {
 		if c := path[i]; c != '/' && !isSegmentByte(c) {
 			const hex = "0123456789ABCDEF"
+			if b == nil {
+				b = make([]byte, 0, len(path)+2*(len(path)-i))
+			}
 			b = append(b, path[copied:i]...)
 			b = append(b, '%', hex[c>>4], hex[c&15])
 			copied = i + 1

@@ -41,8 +41,8 @@ const (
 	// CauseRewrite means that the reading results from [Request].Rewrite. Its Path is
 	// empty if a ".." leaves the replacement, so that the path is unknown.
 	CauseRewrite ReadingCause = "rewrite"
-	// CausePathLimit means that the path is unknown, because it exceeds the limits of
-	// [pathnorm.Readings].
+	// CausePathLimit means that the path exceeds the limits of [pathnorm.Readings], and
+	// that its [pathnorm.Outline] does not show it to be allowed.
 	CausePathLimit ReadingCause = "pathLimit"
 	// CauseCallerAddress means that the reading results from [Request].CheckCallerAddress.
 	CauseCallerAddress ReadingCause = "callerAddress"
@@ -65,8 +65,8 @@ func (r Reading) String() string {
 func (r Reading) describe() string {
 	switch {
 	case r.Cause == CausePathLimit:
-		return fmt.Sprintf("the path exceeds the limit for ambiguous paths (%d bytes and %d readings)",
-			pathnorm.MaxAmbiguousBytes, pathnorm.MaxReadings)
+		return fmt.Sprintf("the path exceeds the limit for ambiguous paths (%d readings, or %d bytes in all of them)",
+			pathnorm.MaxReadings, pathnorm.MaxAmbiguousBytes)
 	case r.Cause == CauseCallerAddress:
 		caller := r.CallerIP.String()
 		if r.Caller != "" {

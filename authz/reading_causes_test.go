@@ -35,7 +35,7 @@ func TestPathBeyondLimitMatchesOnlyDenials(t *testing.T) {
 	limit := &Reading{Cause: CausePathLimit}
 	get := &Header{Name: ":method", Pattern: Exact("GET")}
 	for _, path := range []string{
-		"/public/a%2F" + strings.Repeat("b", pathnorm.MaxAmbiguousBytes),
+		"/public/a%2F..%2F" + strings.Repeat("b", pathnorm.MaxAmbiguousBytes),
 		`/public/a/b/c/d/e/f/g//%2e%2E;/x//..%2fy%2f%2F..%2F;p%2F..%5C%5cz%3B%2f..%2f%252f%252e%252e%252f/x`,
 	} {
 		r := readingRequest("cart", path)
@@ -49,7 +49,7 @@ func TestPathBeyondLimitMatchesOnlyDenials(t *testing.T) {
 		}
 
 		got := Chain{{Enforced: setWithFillers(Deny, 0, pathClause("/admin*"))}}.Explain(r).String()
-		if !strings.Contains(got, "8192 bytes and 20 readings") || !strings.Contains(got, "path is unknown") {
+		if !strings.Contains(got, "20 readings, or 32768 bytes") || !strings.Contains(got, "path is unknown") {
 			t.Errorf("the explanation is %q, want the limit and an unknown path", got)
 		}
 	}

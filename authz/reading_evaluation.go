@@ -28,7 +28,8 @@ const (
 // A requestReading is one way to interpret a request.
 type requestReading struct {
 	pathReading
-	host string
+	position int // of pathReading in the result of eachReading
+	host     string
 	// ignoresSpelling is true for a backend that ignores escapes and letter case. It
 	// applies to the clauses that grant access only if grantsAnySpelling is true too.
 	ignoresSpelling, grantsAnySpelling bool
@@ -113,10 +114,13 @@ func (e *requestEvaluator) matchPathReadings(t pathTest, m ambiguousInputMode, m
 		p.readings = &pathReadings{comparable: p.comparable} // converts it to lowercase only once
 	}
 	var matches bool
-	if p.readings == nil {
+	switch {
+	case p.readings == nil:
 		matches = t.matchesAnySpelling(p.comparable)
-	} else {
-		matches = p.readings.isUnknown() || slices.ContainsFunc(p.readings.allForms(), t.matchesIgnoringCase)
+	case p.readings.isUnknown():
+		matches = t.mayMatchAnyOf(&p.readings.outline)
+	default:
+		matches = slices.ContainsFunc(p.readings.allForms(), t.matchesIgnoringCase)
 	}
 	e.matchedReading = e.matchedReading || matches
 	return matches
@@ -127,7 +131,7 @@ func (e *requestEvaluator) grantsReading(t pathTest, matchesSent bool) bool {
 	r := &e.reading
 	switch {
 	case r.isUnknown:
-		return false
+		return matchesSent && t.matchesAllOf(&e.normalizedPath.readings.outline)
 	case matchesSent && !e.mustAllow(r.pathReading):
 		return true
 	case t.matches(r.Path), r.untrimmed != "" && t.matches(r.untrimmed):
@@ -157,7 +161,10 @@ func (e *requestEvaluator) spellsDifference(t pathTest) bool {
 
 // restrictsReading reports whether the test t, which restricts access, matches e.reading.
 func (e *requestEvaluator) restrictsReading(t pathTest) bool {
-	if e.reading.isUnknown || t.matches(e.reading.Path) {
+	if e.reading.isUnknown {
+		return t.mayMatchAnyOf(&e.normalizedPath.readings.outline)
+	}
+	if t.matches(e.reading.Path) {
 		return true
 	}
 	matches := e.reading.ignoresSpelling && t.matchesIgnoringCase(e.reading.comparable)
@@ -211,8 +218,11 @@ func (s *PolicySet) matchEachReading(e *requestEvaluator, onlyGrants bool) int {
 			hosts = append(hosts, host)
 		}
 	}
-	var pathStorage [4]pathReading
-	paths := e.appendPathReadings(pathStorage[:0], onlyGrants)
+	if e.requestPath().isKnown() {
+		e.normalizedPath.loadReadings(e)
+	}
+	var pathStorage [3]pathReading
+	paths := e.normalizedPath.eachReading(pathStorage[:0])
 
 	e.scope = oneReading
 	for _, ignoresSpelling := range [...]bool{false, true} {
@@ -220,8 +230,11 @@ func (s *PolicySet) matchEachReading(e *requestEvaluator, onlyGrants bool) int {
 			break // it could only grant more
 		}
 		for _, host := range hosts {
-			for _, path := range paths {
-				e.reading = requestReading{pathReading: path, host: host, ignoresSpelling: ignoresSpelling}
+			for i, path := range paths {
+				if onlyGrants && !e.mustAllow(path) {
+					continue
+				}
+				e.reading = requestReading{pathReading: path, position: i, host: host, ignoresSpelling: ignoresSpelling}
 				if position := s.searchOneReading(e); s.restricts(position) {
 					s.blameEscapedSlash(e)
 					s.respell(e, min(position, asSent))
@@ -232,25 +245,6 @@ func (s *PolicySet) matchEachReading(e *requestEvaluator, onlyGrants bool) int {
 	}
 	e.scope = noReadings
 	return asSent
-}
-
-// appendPathReadings appends the paths for matchEachReading to an empty slice.
-func (e *requestEvaluator) appendPathReadings(paths []pathReading, onlyGrants bool) []pathReading {
-	p := e.requestPath()
-	if p.isKnown() {
-		p.loadReadings(e)
-	}
-	if p.readings != nil && p.readings.isUnknown() {
-		return append(paths, p.readings.list...)
-	}
-	paths = append(paths, pathReading{Reading: pathnorm.Reading{Path: p.path}, comparable: p.comparable})
-	if p.readings != nil {
-		paths = append(paths, p.readings.list...)
-	}
-	if onlyGrants {
-		paths = slices.DeleteFunc(paths, func(path pathReading) bool { return !e.mustAllow(path) })
-	}
-	return appendTrimmed(paths)
 }
 
 // searchOneReading is like search for e.reading. The clauses that grant access are

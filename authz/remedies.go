@@ -94,6 +94,9 @@ func pathWithEscapedNames(r *Request) (path string, ok bool) {
 	if !p.isKnown() {
 		return "", false
 	}
+	if !pathnorm.MayClimb(p.path) {
+		return p.path, true
+	}
 	readings, ok := pathnorm.Readings(p.path)
 	hidesDots := slices.ContainsFunc(readings, func(r pathnorm.Reading) bool { return r.Climbs })
 	return p.path, ok && !hidesDots

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // A Template is a path pattern in the syntax of Envoy's URI templates
@@ -88,13 +89,15 @@ func segmentLen(s string) int {
 // digits. The hyphen is first, so that the list can start a character class.
 const segmentPunctuation = "-._~%!$&'()*+,;:@="
 
-func isSegmentByte(c byte) bool {
-	switch {
-	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
-		return true
+func isSegmentByte(c byte) bool { return segmentBytes[c] }
+
+var segmentBytes = func() (t [256]bool) {
+	for c := range byte(unicode.MaxASCII) {
+		isAlphanumeric := unicode.IsLetter(rune(c)) || unicode.IsDigit(rune(c))
+		t[c] = isAlphanumeric || strings.IndexByte(segmentPunctuation, c) >= 0
 	}
-	return strings.IndexByte(segmentPunctuation, c) >= 0
-}
+	return t
+}()
 
 // ParseTemplate parses a URI path template. It enforces the same restrictions
 // as Envoy. A template has at most five variables. A wildcard must be a whole

@@ -36,7 +36,7 @@ func (o *Options) parseTarget(r *http.Request, out *parsedRequest) *requestError
 		return err
 	}
 	out.authzRequest.Path = paths.normalized + query
-	out.otherPaths = paths.others
+	out.paths = paths
 	if forward.relativePath() != u.EscapedPath() || u.Host != "" || u.Scheme != "" {
 		out.nextHandlerRequest, err = forward.request(r, query)
 	}
@@ -101,10 +101,13 @@ func (o *Options) readPath(r *http.Request, u *url.URL) (routerPaths, *requestEr
 		return routerPaths{}, badRequestf("the path %q contains a NUL byte", redact.Path(sent))
 	}
 	paths := routerPaths{normalized: path, keepsSlashes: o.KeepEscapedSlashes}
-	if path != "*" && (!paths.addDecoded() || !paths.addReceived(r, u)) {
-		return routerPaths{}, badRequestf("the path is ambiguous and cannot be checked because it contains a NUL byte or is longer than %d bytes",
-			pathnorm.MaxAmbiguousBytes)
+	if path == "*" {
+		return paths, nil
 	}
+	if !paths.addDecoded() {
+		return routerPaths{}, badRequestf("the path %q contains a NUL byte once it is decoded", redact.Path(sent))
+	}
+	paths.addReceived(r, u)
 	return paths, nil
 }
 
@@ -121,7 +124,8 @@ func (o *Options) readPaths(r *http.Request, sent *url.URL) (routerPaths, handle
 		rewritten.addAll("", whole)
 		return rewritten, handlerPath{path: rewritten.normalized}, err
 	}
-	forward := handlerPath{path: "/", prefix: strings.TrimSuffix(normalizeSpelling(decodedPathEscaper.Replace(prefix)), "/")}
+	prefix = pathnorm.NormalizeEscapes(decodedPathEscaper.Replace(prefix))
+	forward := handlerPath{path: "/", prefix: strings.TrimSuffix(prefix, "/")}
 	if r.URL.Path == "" {
 		return whole, forward, nil
 	}

@@ -98,10 +98,15 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 		{"/pub/*", "/pub/%252e%252e%252fadmin", 403},
 		{"*.css", "/admin%3F.css", 403},
 		{"/pub/*", "/pub/%2500", 400},
-		// The longest ambiguous path allowed.
-		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-8) + "%20", 200},
-		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-7) + "%20", 400},
-		{"/pub/*", "/pub/" + strings.Repeat("a//", 4<<10), 400},
+		// Beyond the limits, the beginning decides.
+		{"/pub/*", "/pub/" + strings.Repeat("a", 9<<10) + "%20", 200},
+		{"/pub/*", "/pub/" + strings.Repeat("1%2C2;", 9<<10), 200},
+		{"/pub/*", "/pub/" + strings.Repeat("a//", 4<<10), 200},
+		{"/pub/{*}", "/pub/" + strings.Repeat("a", 9<<10) + "%2Fb", 403},
+		{"/pub/*", "/%70ub/" + strings.Repeat("a", 9<<10), 403},
+		{"/pub/*", "/admin/%2e%2e/pub/" + strings.Repeat("a", 9<<10), 403},
+		{"/pub/*", "/pub/%25252e%25252e/" + strings.Repeat("a", 9<<10), 403},
+		{"/pub/*", "/pub/%2500" + strings.Repeat("a", 9<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {
 		got, body := serveRequestTarget(t, loadPolicies(t,

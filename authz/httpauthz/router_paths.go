@@ -20,6 +20,37 @@ type routerPaths struct {
 	others     []string
 	// keepsSlashes is [Options].KeepEscapedSlashes.
 	keepsSlashes bool
+	// isIncomplete is true if the path is too long to list the others. They then fit the
+	// [pathnorm.Outline] of a path that is listed.
+	isIncomplete bool
+}
+
+// maxListedPathBytes is the length of the longest path for which the others are listed. An
+// encoded URL has about four of those.
+const maxListedPathBytes = pathnorm.MaxAmbiguousBytes / 4
+
+// exceedsBudget reports whether the other paths and all readings take more than
+// [pathnorm.MaxAmbiguousBytes], which limits the work for the whole request.
+func (p *routerPaths) exceedsBudget() bool {
+	if p.isIncomplete || len(p.others) == 0 {
+		return p.isIncomplete // The evaluator applies the limit to a single path.
+	}
+	total := 0
+	for _, other := range p.others {
+		total += len(other)
+	}
+	if (total+len(p.normalized))*(pathnorm.MaxReadings+1) <= pathnorm.MaxAmbiguousBytes {
+		return false
+	}
+
+	for _, path := range append([]string{p.normalized}, p.others...) {
+		readings, ok := pathnorm.Readings(path)
+		total += pathnorm.TotalLength(readings)
+		if !ok || total > pathnorm.MaxAmbiguousBytes {
+			return true
+		}
+	}
+	return false
 }
 
 // decode is like [pathnorm.Decode], but leaves "%2F" if the router does.
@@ -32,13 +63,14 @@ func (p *routerPaths) decode(text string) string {
 
 // addDecoded adds the normalized path as a router behind the middleware decodes it, and as
 // a second server does if the handler passes it on in a URL. It returns false if that gives
-// a NUL, or if the path is too long to check.
+// a NUL.
 func (p *routerPaths) addDecoded() bool {
 	if !strings.Contains(p.normalized, "%") && !strings.Contains(p.normalized, "//") {
 		return true
 	}
-	if len(p.normalized) > pathnorm.MaxAmbiguousBytes {
-		return false
+	if len(p.normalized) > maxListedPathBytes {
+		p.isIncomplete = true
+		return !strings.Contains(pathnorm.Decode(pathnorm.Decode(p.normalized)), "\x00")
 	}
 	decoded := p.decode(p.normalized)
 	asURL := decoded
@@ -60,9 +92,7 @@ func (p *routerPaths) addDecoded() bool {
 // as it was received (chi), with each segment decoded (http.ServeMux) or fully
 // decoded, and it may clean the path first. The middleware cannot tell whether
 // there is a router, so it always assumes one.
-//
-// addReceived returns false if the path is too long to check.
-func (p *routerPaths) addReceived(r *http.Request, u *url.URL) bool {
+func (p *routerPaths) addReceived(r *http.Request, u *url.URL) {
 	received := receivedPath(u)
 	// "~" is the one unreserved character that ordinary clients escape, because
 	// RFC 1738 required it.
@@ -70,24 +100,26 @@ func (p *routerPaths) addReceived(r *http.Request, u *url.URL) bool {
 		received = tildeDecoder.Replace(received)
 	}
 	if received == p.normalized && !strings.Contains(received, "%") {
-		return true
+		return
 	}
-	if len(received) > pathnorm.MaxAmbiguousBytes {
-		return false
+	if len(received) > maxListedPathBytes {
+		p.isIncomplete = true
+		p.add(received)
+		return
 	}
 	for _, escaped := range withCleanedPath(received) {
-		literal := normalizeSpelling(decodedPathEscaper.Replace(escaped))
+		literal := pathnorm.NormalizeEscapes(decodedPathEscaper.Replace(escaped))
 		p.add(strings.ReplaceAll(literal, "%25", "%"))
-		p.add(normalizeSpelling(escaped))
+		p.add(pathnorm.NormalizeEscapes(escaped))
 		for _, decoded := range withCleanedPath(p.decode(escaped)) {
-			p.add(normalizeSpelling(decodedPathEscaper.Replace(decoded)))
+			p.add(pathnorm.NormalizeEscapes(decodedPathEscaper.Replace(decoded)))
 		}
 	}
-	return true
 }
 
 // addAll adds each path of from, after the given prefix.
 func (p *routerPaths) addAll(prefix string, from routerPaths) {
+	p.isIncomplete = p.isIncomplete || from.isIncomplete
 	p.add(prefix + from.normalized)
 	for _, other := range from.others {
 		p.add(prefix + other)
@@ -116,7 +148,6 @@ var (
 	tildeDecoder       = strings.NewReplacer("%7E", "~", "%7e", "~")
 	slashProtector     = strings.NewReplacer("%2F", "%252F", "%2f", "%252f")
 	slashRestorer      = strings.NewReplacer("%252F", "%2F", "%252f", "%2f")
-	segmentProtector   = strings.NewReplacer("/", "/x", `\`, "%5C")
 )
 
 // matchedEscapedTilde reports whether a router has matched "%7E" with a wildcard
@@ -151,11 +182,4 @@ func withCleanedPath(p string) []string {
 		return []string{p}
 	}
 	return []string{p, cleaned}
-}
-
-// normalizeSpelling escapes the characters of p as the mesh does, but keeps all
-// segments, including "..". p must not contain a NUL.
-func normalizeSpelling(p string) string {
-	normalized, _, _ := pathnorm.Normalize(segmentProtector.Replace(p), pathnorm.Base)
-	return strings.ReplaceAll(normalized, "/x", "/")
 }

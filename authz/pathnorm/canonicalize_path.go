@@ -66,8 +66,8 @@ func isCanonical(path string) bool {
 
 // canonicalize normalizes path according to RFC 3986, sections 5.2.4 and 6.2.2,
 // in the way that browsers do. It returns false if path contains a NUL, escaped
-// or not.
-func canonicalize(path string) (string, bool) {
+// or not. If keepsSegments is true, it only normalizes the escapes.
+func canonicalize(path string, keepsSegments bool) (string, bool) {
 	out := make([]byte, 0, len(path)+8)
 	ok := true
 	percentIndex := -1 // index in out of the last stray "%"
@@ -77,11 +77,11 @@ func canonicalize(path string) (string, bool) {
 	for i := 0; i < len(path); {
 		c := path[i]
 		switch {
-		case c == '/' || c == '\\':
+		case c == '/' || (c == '\\' && !keepsSegments):
 			out = append(out, '/')
 			i++
 
-		case len(out) > 0 && out[len(out)-1] == '/' && dotPrefixLen(path[i:]) > 0:
+		case !keepsSegments && len(out) > 0 && out[len(out)-1] == '/' && dotPrefixLen(path[i:]) > 0:
 			// The segment starts with a dot, which may be escaped.
 			rest := path[i:]
 			one := dotPrefixLen(rest)
@@ -140,6 +140,17 @@ func canonicalize(path string) (string, bool) {
 	return string(out), ok
 }
 
+// NormalizeEscapes escapes and decodes the characters of path as [Base] does, but keeps all
+// of its segments, including "..". path must be empty or start with a slash, and must have
+// no query and no NUL.
+func NormalizeEscapes(path string) string {
+	if path == "" || isCanonical(path) {
+		return path
+	}
+	normalized, _ := canonicalize(path, true)
+	return normalized
+}
+
 // escapeStrayPercent prevents path decoding from creating a new percent escape.
 // For example, decoding %34 in "%%34e" would give "%4e". The function encodes
 // the first "%" as well, so that the result is "%254e".
@@ -189,20 +200,21 @@ func parentPathLen(out []byte) int {
 }
 
 func unhex(a, b byte) (byte, bool) {
-	x, okA := hexDigit(a)
-	y, okB := hexDigit(b)
-	return x<<4 | y, okA && okB
+	x, y := hexValues[a], hexValues[b]
+	return x<<4 | y, x|y < 16
 }
 
-func hexDigit(c byte) (byte, bool) {
-	switch {
-	case c >= '0' && c <= '9':
-		return c - '0', true
-	case c|0x20 >= 'a' && c|0x20 <= 'f':
-		return c | 0x20 - 'a' + 10, true
+// hexValues holds the value of each hexadecimal digit, and 255 for the other bytes.
+var hexValues = func() (t [256]byte) {
+	for c := range t {
+		t[c] = 255
 	}
-	return 0, false
-}
+	for value := range byte(16) {
+		t["0123456789abcdef"[value]] = value
+		t["0123456789ABCDEF"[value]] = value
+	}
+	return t
+}()
 
 // PlainPath returns target without its query, if target has no fragment and [Base]
 // leaves it unchanged. It is a quick test, so ok may be false for such a target.

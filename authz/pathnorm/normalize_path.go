@@ -74,7 +74,7 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 		}
 	}
 	if o.Normalize && !isCanonical(path) {
-		p, valid := canonicalize(path)
+		p, valid := canonicalize(path, false)
 		if !valid {
 			return target, unescaped, false
 		}

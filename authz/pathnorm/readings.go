@@ -29,9 +29,10 @@ type Reading struct {
 const (
 	// MaxReadings is the largest number of readings of one path.
 	MaxReadings = 20
-	// MaxAmbiguousBytes is the length of the longest path that can have readings. nginx
-	// and Apache accept request lines of that length.
-	MaxAmbiguousBytes = 8 << 10
+	// MaxAmbiguousBytes limits the total length of a path's readings, and so the length of
+	// a path that has any. It allows four readings of the longest path that nginx and
+	// Apache accept.
+	MaxAmbiguousBytes = 32 << 10
 )
 
 // Readings returns the other paths that a backend may serve for path, which must
@@ -39,7 +40,7 @@ const (
 // for a slash, decode the path twice, merge slashes and resolve dot segments.
 //
 // The result ok is false if path exceeds [MaxAmbiguousBytes] or [MaxReadings]. The
-// caller must then assume that a backend may serve any path.
+// caller must then assume that a backend may serve any path that fits its [Outline].
 //
 // Backends also decode other escapes, and ignore letter case or a trailing slash,
 // dot or space. Readings does not list those spellings, of path or of its readings.
@@ -70,11 +71,19 @@ func Readings(path string) (all []Reading, ok bool) {
 				add(r, withSingleSlashes(resolveDots(r.Path)))
 			}
 		}
-		if len(all) > MaxReadings {
+		if len(all) > MaxReadings || TotalLength(all) > MaxAmbiguousBytes {
 			return nil, false
 		}
 	}
 	return all, true
+}
+
+// TotalLength returns the sum of the lengths of readings, in bytes.
+func TotalLength(readings []Reading) (n int) {
+	for _, r := range readings {
+		n += len(r.Path)
+	}
+	return n
 }
 
 // addReading appends r to all, or adds its properties to the reading with its path.
@@ -137,7 +146,7 @@ func HasEscapedSlash(text string) bool {
 
 func mayHaveReadings(path string) bool {
 	return strings.Contains(path, ";") || strings.Contains(path, `\`) || strings.Contains(path, "//") ||
-		hasDotSegment(path) || decodeOnly(path, `./\;%?#`+hexDigits) != path
+		hasDotSegment(path) || indexEscape(path, setOf(`./\;%?#`+hexDigits)) >= 0
 }
 
 func hasDotSegment(path string) bool {
@@ -199,30 +208,41 @@ func (s byteSet) complement() byteSet { return byteSet{^s[0], ^s[1], ^s[2], ^s[3
 
 func (s *byteSet) has(c byte) bool { return s[c/64]&(1<<(c%64)) != 0 }
 
-// decode decodes the escapes of the wanted bytes. It allocates only if there are any.
-func decode(path string, wanted byteSet) string {
+// indexEscape returns the offset of the first escape of a wanted byte, or -1.
+func indexEscape(path string, wanted byteSet) int {
 	first := strings.IndexByte(path, '%')
 	if first < 0 {
-		return path
+		return -1
 	}
-	var b strings.Builder
-	copied := 0
 	for i := first; i+2 < len(path); i++ {
 		if path[i] != '%' {
 			continue
 		}
 		if c, ok := unhex(path[i+1], path[i+2]); ok && wanted.has(c) {
-			b.Grow(len(path) - copied)
-			b.WriteString(path[copied:i])
-			b.WriteByte(c)
-			copied = i + 3
+			return i
 		}
 	}
-	if copied == 0 {
+	return -1
+}
+
+// decode decodes the escapes of the wanted bytes. It allocates only if there are any.
+func decode(path string, wanted byteSet) string {
+	first := indexEscape(path, wanted)
+	if first < 0 {
 		return path
 	}
-	b.WriteString(path[copied:])
-	return b.String()
+	out := append(make([]byte, 0, len(path)), path[:first]...)
+	for i := first; i < len(path); i++ {
+		c := path[i]
+		if c == '%' && i+2 < len(path) {
+			if decoded, ok := unhex(path[i+1], path[i+2]); ok && wanted.has(decoded) {
+				c = decoded
+				i += 2
+			}
+		}
+		out = append(out, c)
+	}
+	return string(out)
 }
 
 func withSingleSlashes(path string) string {

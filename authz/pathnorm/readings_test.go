@@ -60,15 +60,18 @@ const mostAmbiguous = "/a;b//c%2F..%5C%2e%2E%3Bd/.%252f/%252e%252e/../e"
 
 func TestLimitsOfReadings(t *testing.T) {
 	imageURL := "https://example.com/a b/../c%20d;v=1/" + strings.Repeat("é/", 450) + `e\f.png?signature=a/b#top`
+	shortURL := strings.Replace(imageURL, "é/", "", 250)
 	for _, c := range []struct {
 		name, path string
 		want       bool
 	}{
 		{"an encoded URL", "/img/" + url.QueryEscape(imageURL), true},
-		{"an encoded URL with a session", "/img;jsessionid=1/" + url.QueryEscape(imageURL), true},
+		{"an encoded URL with a session", "/img;jsessionid=1/" + url.QueryEscape(shortURL), true},
 		{"an S3 key", "/bucket/logs//a;b/100%25/" + strings.Repeat("a%2Bb%2Fc%3D/", 320), true},
 		{"the longest ambiguous path", "//" + strings.Repeat("a", MaxAmbiguousBytes-2), true},
 		{"a longer one", "//" + strings.Repeat("a", MaxAmbiguousBytes-1), false},
+		{"four readings of 8 KiB", "/" + strings.Repeat("a", 8<<10-12) + "//b;c%2Fd", true},
+		{"four longer ones", "/" + strings.Repeat("a", 9<<10) + "//b;c%2Fd", false},
 		{"a long path without readings", "/" + strings.Repeat("a%20%C3%A9/", 5000), true},
 		{"too many readings", mostAmbiguous, false},
 	} {

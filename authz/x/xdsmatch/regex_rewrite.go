@@ -60,7 +60,11 @@ func (r *RegexRewrite) climbs(path string) bool {
 	if rewritten == path {
 		return false
 	}
-	readings, ok := pathnorm.Readings("/" + strings.TrimLeft(rewritten, " /"))
+	rewritten = "/" + strings.TrimLeft(rewritten, " /")
+	if !pathnorm.MayClimb(rewritten) {
+		return false
+	}
+	readings, ok := pathnorm.Readings(rewritten)
 	return !ok || slices.ContainsFunc(readings, func(r pathnorm.Reading) bool { return r.Climbs })
 }
 

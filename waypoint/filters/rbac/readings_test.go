@@ -51,7 +51,7 @@ func TestDenialNamesCauseAndRemedy(t *testing.T) {
 	}{
 		{allow(oneSegment, matchAnyJSON), "/users/7%2Ftokens", `"/users/7/tokens" (if the backend keeps %2F inside a segment, `, "--path /users/7/tokens "},
 		{denyAdminJSON, "/appadmin/users", `"/admin/users", because the route rewrites`, "--path /admin/users "},
-		{denyAdminJSON, "//" + strings.Repeat("a", 9000), "exceeds the limit for ambiguous paths (8192 bytes", ""},
+		{denyAdminJSON, "//" + strings.Repeat("a", 40000), "exceeds the limit for ambiguous paths (20 readings, or 32768 bytes", ""},
 		{allow(matchAnyJSON, office), "/", "at 10.0.0.1 is not a known gateway", "--source-ip 10.0.0.1"},
 		{allow(matchAnyJSON, office), "/", "GOWAYPOINT_TRUSTED_GATEWAYS", "--source-ip 10.0.0.1"},
 	} {
