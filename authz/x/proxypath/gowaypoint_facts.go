@@ -2,6 +2,7 @@ package proxypath
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -88,6 +89,49 @@ func (facts *MissingFacts) addGowaypointFacts(
 	if !knowsRole && tested.testsRemoteIP && w.TrustedGateways == nil {
 		choose(ClientRole, stepToShowRole(q.ClientIdentity), gatewayRole, applicationRole)
 	}
+}
+
+// maxClientAddresses is the number of addresses that are cheaper to try than to narrow down.
+const maxClientAddresses = 4
+
+// narrowClientAddresses reduces many values of a [ClientAddress] that only restricts q to
+// two. Otherwise, a rule for each partner's block would make each line of a log cost one
+// trial for each rule.
+//
+// The forwarded address is then the best value, because it adds no restriction. An unknown
+// address is the worst. If they agree, so do all values.
+func (facts MissingFacts) narrowClientAddresses(q query.Query, decide Decider) error {
+	i := slices.IndexFunc(facts, func(f MissingFact) bool { return f.onlyRestricts && !f.areReal })
+	isAboutRequest := func(f MissingFact) bool { return !f.isChoice && !f.onlyRestricts }
+	if i < 0 || len(facts[i].Values) <= maxClientAddresses || slices.ContainsFunc(facts, isAboutRequest) {
+		return nil
+	}
+
+	// These are the choices with which the address matters.
+	if q.Prediction == query.EnvoyUnlessShown {
+		q.Prediction = query.GowaypointUnlessShown
+	}
+	forwarded := cmp.Or(q.RemoteIP, q.ForwardedFor())
+	decideFrom := func(address netip.Addr) (string, error) {
+		q.SourceIP = address
+		return decide(q)
+	}
+	best, errBest := decideFrom(forwarded)
+	worst, errWorst := decideFrom(netip.Addr{})
+	if err := cmp.Or(errBest, errWorst); err != nil {
+		return err
+	}
+
+	values := facts[i].Values
+	facts[i].Values = []string{forwarded.String()}
+	for k := 0; best != worst && k < len(values); k++ {
+		outcome, err := decideFrom(netip.MustParseAddr(values[k]))
+		if err != nil || outcome != best {
+			facts[i].Values = append(facts[i].Values, values[k])
+			return err
+		}
+	}
+	return nil
 }
 
 // PassesEnvoy reports whether a waypoint in a has policies, and is known to run Envoy.

@@ -181,6 +181,10 @@ func (e *Evaluator) tryFacts(r *Resolution, facts MissingFacts, decide Decider) 
 	if len(facts) == 0 {
 		return nil
 	}
+	if err := facts.narrowClientAddresses(r.Query, decide); err != nil {
+		return err
+	}
+
 	var withFacts string
 	deciding, examples, err := facts.Try(r.Query, func(trial query.Query) (_ string, err error) {
 		// The request as given has been decided for Envoy. A log would repeat that for each line.

@@ -1,6 +1,7 @@
 package authzcmd
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -272,5 +273,30 @@ func TestRemediesForForwardedAddress(t *testing.T) {
 		{"the address", filesFromManifests(mesh), check, exitError, "address is not known: pass --source-ip ADDRESS"},
 		{"with the address", filesFromManifests(mesh), check + " --source-ip 203.0.113.9", exitOK, "ALLOW"},
 		{"with another address", filesFromManifests(mesh), check + " --source-ip 10.0.0.9", exitError, "!--source-ip ADDRESS"},
+	})
+}
+
+// TestForwardedAddressUnderManyRules has more kinds of addresses than the commands try one by one.
+func TestForwardedAddressUnderManyRules(t *testing.T) {
+	var partners, banned []string
+	for i := range 20 {
+		rule := fmt.Sprintf("{from: [{source: {remoteIpBlocks: [100.64.%d.0/24]}}], to: [{operation: {paths: [/p%[1]d]}}]}", i)
+		partners = append(partners, rule)
+		banned = append(banned, strings.Replace(rule, "/p", "/admin", 1))
+	}
+	mesh := func(policy string) map[string]string {
+		return filesFromManifests(meshWithWaypoint(waypointWithImage(gowaypointImage), policy))
+	}
+	allowed := mesh(allowRulesYAML("p", cartTargetRef, strings.Join(partners, ", ")))
+	denied := mesh(denyRuleYAML("p", strings.Join(banned, ", ")))
+	const check = "check m.yaml --for shop/cart --source shop/default --header x-forwarded-for:100.64.7.1 --path "
+	const depends = "the decision depends on the client's address"
+
+	runCommandCases(t, []commandCase{
+		{"the partner's path", allowed, check + "/p7", exitError, depends},
+		{"another partner's path", allowed, check + "/p8", exitDenied, "DENY"},
+		{"a path that the last block may not use", denied, check + "/admin19", exitError, depends},
+		{"a path that the forwarded block may not use", denied, check + "/admin7", exitDenied, "DENY"},
+		{"a path that all may use", denied, check + "/cart", exitOK, "ALLOW"},
 	})
 }
