@@ -21,6 +21,8 @@ type PartialRequest struct {
 	// IsDenied and IsAllowed are both false if the policies' decision is unknown.
 	IsDenied, IsAllowed bool
 	AsksProvider        bool
+	// LacksMethod and LacksPath are true if Results has only a placeholder for that attribute.
+	LacksMethod, LacksPath bool
 	// MayBePlaintext is true if nothing shows that the client uses mutual TLS.
 	MayBePlaintext bool
 	// HasOwnAddress is true if its remote address is the caller's, although it forwards another.
@@ -121,7 +123,7 @@ func (f *EditFinder) compareProxies(r *PartialRequest, old, current []proxypath.
 		return &PossibleChange{Cause: "it passes other proxies"}
 	}
 	for i := range current {
-		if found := f.compareRules(&old[i], &current[i], r.IsAllowed); found != nil {
+		if found := f.compareRules(r, &old[i], &current[i]); found != nil {
 			return found
 		}
 	}
@@ -135,7 +137,7 @@ func (f *EditFinder) compareUnloggedInput(r *PartialRequest, old, current []prox
 		profile := f.after.profileOf(current[i].Proxy)
 		setting := ""
 		switch {
-		case profile.dependents.mayMatch(&current[i]):
+		case profile.dependents.mayMatch(r, &current[i]):
 			setting = profile.changedSetting
 		case r.HasOwnAddress && i < len(old) && len(profile.rules) > 0:
 			// The list of gateways decides which of a caller's two addresses the log has.
@@ -178,9 +180,10 @@ type ruleEditKey struct {
 	onlyCustom    bool
 }
 
-// compareRules looks for an edit at one proxy that concerns an undecided request. If
-// onlyCustom is true, the policies are known to allow it unless a provider denies it.
-func (f *EditFinder) compareRules(old, current *proxypath.ProxyResult, onlyCustom bool) *PossibleChange {
+// compareRules looks for an edit at one proxy that concerns r, which is undecided or goes
+// to a provider.
+func (f *EditFinder) compareRules(r *PartialRequest, old, current *proxypath.ProxyResult) *PossibleChange {
+	onlyCustom := r.IsAllowed
 	key := ruleEditKey{f.before.profileOf(old.Proxy), f.after.profileOf(current.Proxy), onlyCustom}
 	was, is := old.Request, current.Request
 	if was == nil && is == nil { // Both proxies close the connection.
@@ -201,7 +204,7 @@ func (f *EditFinder) compareRules(old, current *proxypath.ProxyResult, onlyCusto
 		f.editedRules[key] = edited
 	}
 	switch {
-	case edited.mayMatch(current):
+	case edited.mayMatch(r, current):
 		return &PossibleChange{
 			Cause:  "an added or removed rule can match it",
 			Remedy: `a rule that was only rewritten also counts as edited: "waypoint authz diff" proves whether it decides alike`,

@@ -1,6 +1,8 @@
 package policydiff
 
 import (
+	"sync"
+
 	"google.golang.org/protobuf/proto"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
@@ -84,6 +86,8 @@ type ruleMatcher struct {
 	// chain denies the matching requests. It is nil if there are no parts.
 	chain               authz.Chain
 	dependsOnMaskedText func(path string) bool
+	// forAnyMethod returns the matcher for the parts without their conditions on the method.
+	forAnyMethod func() *ruleMatcher
 }
 
 func newRuleMatcher(parts ruleParts, masked MaskedPathTest) *ruleMatcher {
@@ -104,21 +108,39 @@ func newRuleMatcher(parts ruleParts, masked MaskedPathTest) *ruleMatcher {
 		Rules:  []*securityv1beta1.Rule{rule},
 	}
 	chain, err := proxypath.CompileAlone(spec)
-	return &ruleMatcher{matchesAll: err != nil, chain: chain, dependsOnMaskedText: masked(spec)}
+	return &ruleMatcher{
+		matchesAll:          err != nil,
+		chain:               chain,
+		dependsOnMaskedText: masked(spec),
+		forAnyMethod:        sync.OnceValue(func() *ruleMatcher { return newRuleMatcher(parts.withoutMethods(), masked) }),
+	}
 }
 
-// mayMatch reports whether a part can match the request of r, whatever the log lacks.
-func (m *ruleMatcher) mayMatch(r *proxypath.ProxyResult) bool {
+func (parts ruleParts) withoutMethods() ruleParts {
+	out := make(ruleParts, len(parts))
+	for key, part := range parts {
+		out[key] = &securityv1beta1.Operation{Paths: part.GetPaths(), NotPaths: part.GetNotPaths()}
+	}
+	return out
+}
+
+// mayMatch reports whether a part can match r at one of its proxies, whatever the log lacks.
+func (m *ruleMatcher) mayMatch(r *PartialRequest, at *proxypath.ProxyResult) bool {
+	if r.LacksMethod && m.chain != nil {
+		m = m.forAnyMethod()
+	}
 	switch {
 	case m.matchesAll:
 		return true
 	case m.chain == nil:
 		return false
-	case r.Request == nil || !r.Request.HTTP: // A DENY rule then loses its conditions on HTTP.
+	case r.LacksPath:
+		return true
+	case at.Request == nil || !at.Request.HTTP: // A DENY rule then loses its conditions on HTTP.
 		return true
 	}
 
-	request := *r.Request
-	request.CheckReadings = r.MayRunGowaypoint()
+	request := *at.Request
+	request.CheckReadings = at.MayRunGowaypoint()
 	return !m.chain.Decide(&request).Allowed || m.dependsOnMaskedText(request.Path)
 }

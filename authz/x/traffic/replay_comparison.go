@@ -140,6 +140,8 @@ func (c *Comparison) findCause(e *LogEntry, before, after *ReplayResult) *policy
 		IsDenied:       after.Decision == Denied,
 		IsAllowed:      after.Decision == Allowed,
 		AsksProvider:   len(after.providers) > 0,
+		LacksMethod:    e.Logged&Method == 0,
+		LacksPath:      e.Logged&Path == 0,
 		MayBePlaintext: e.ClientIdentity == "" && !e.atWaypoint && !e.loggedByClientProxy,
 		HasOwnAddress:  e.UnloggedClientIP.IsValid(),
 	})

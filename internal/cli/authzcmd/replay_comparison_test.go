@@ -81,6 +81,26 @@ func TestReplayComparesUndecidedRequests(t *testing.T) {
 	})
 }
 
+func TestReplayComparesRequestsWithoutMethodOrPath(t *testing.T) {
+	const call = `{"format":"gowaypoint.calls/v1","kind":"call","reporter":"waypoint","protocol":"http","source":"` +
+		frontPrincipal + `","namespace":"shop","service":"cart.shop.svc.cluster.local","port":80,"count":5}`
+	const withoutMethod = `{"path":"/cart","code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local"}`
+	post := func(path string) string { return operationRule("methods: [POST], paths: [" + path + "]") }
+	edit := func(log string, rules ...string) map[string]string {
+		files := editAndLog("", allowRulesYAML("p", cartTargetRef, post("/cart")), allowRulesYAML("p", cartTargetRef, rules...))
+		files["log"] = log
+		return files
+	}
+	put := operationRule("methods: [PUT], paths: [/cart]")
+
+	runCommandCases(t, []commandCase{
+		{"a call and another path", edit(call, post("/basket")), compareWithOld, exitDenied, rulesChanged},
+		{"a call and no edit", edit(call, post("/cart")), compareWithOld, exitOK, noDecisionsChanged},
+		{"no method and another method", edit(withoutMethod, put), compareWithOld, exitDenied, rulesChanged},
+		{"no method and a further path", edit(withoutMethod, post("/cart, /new")), compareWithOld, exitOK, noDecisionsChanged},
+	})
+}
+
 func TestReplayComparesRulesOnMaskedPaths(t *testing.T) {
 	onPath := func(action, path string) string {
 		return policyYAML("token", cartTargetRef+", action: "+action+", rules: [{to: [{operation: {paths: ['"+path+"']}}]}]")
