@@ -2,6 +2,8 @@ package policydiff
 
 import (
 	"slices"
+	"strings"
+	"sync"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
@@ -31,8 +33,7 @@ func (pr *prover) findLiftedRestrictions(
 	s := pr.solver
 	var policies []policyName
 	remaining := map[string]solver.Formula{} // by provider
-	for i := range edited.Before {
-		rule := &edited.Before[i]
+	inspect := func(rule *dnf.ExpandedRule, restrictions []restriction) {
 		provider := rule.Policy().Spec.GetProvider().GetName()
 		isHidden := func(r restriction) bool {
 			if _, known := remaining[provider]; !known {
@@ -44,8 +45,18 @@ func (pr *prover) findLiftedRestrictions(
 		}
 
 		name := nameOf(rule.Policy())
-		if !slices.Contains(policies, name) && slices.ContainsFunc(pr.restrictionsOf(rule, edited.After), isHidden) {
+		if !slices.Contains(policies, name) && slices.ContainsFunc(restrictions, isHidden) {
 			policies = append(policies, name)
+		}
+	}
+
+	for i := range edited.Before {
+		inspect(&edited.Before[i], pr.restrictionsOf(&edited.Before[i], edited.After))
+	}
+	excluded := sync.OnceValue(pr.excludedPaths)
+	for i := range edited.After {
+		if rule := &edited.After[i]; allowsSuffix(rule) {
+			inspect(rule, pr.exceptionsBypassedBy(rule, excluded()))
 		}
 	}
 	return policies
@@ -111,6 +122,52 @@ func exceptionsOfSuccessors(rule *dnf.ExpandedRule, i int, added []dnf.ExpandedR
 		if key, exceptions := split(other); key == own {
 			all = append(all, exceptions)
 		}
+	}
+	return all
+}
+
+// allowsSuffix reports whether r allows paths by their end. Such a rule also admits a path
+// whose end a backend cuts off, as in /admin%3F.css.
+func allowsSuffix(r *dnf.ExpandedRule) bool {
+	isSuffix := func(value string) bool { return value != "*" && strings.HasPrefix(value, "*") }
+	hasSuffix := func(c dnf.Constraint) bool {
+		return c.Attribute.Kind == dnf.Path && slices.ContainsFunc(c.Values, isSuffix)
+	}
+	return r.Action() == securityv1beta1.AuthorizationPolicy_ALLOW && slices.ContainsFunc(r.Constraints, hasSuffix)
+}
+
+// excludedPaths returns the requests for each value of notPaths in the old ALLOW rules.
+func (pr *prover) excludedPaths() (all []solver.Formula) {
+	for _, r := range waypointRules(pr.before.enforcedPolicies) {
+		for _, c := range r.Constraints {
+			if c.Attribute.Kind != dnf.Path || r.Action() != securityv1beta1.AuthorizationPolicy_ALLOW {
+				continue
+			}
+			others := slices.DeleteFunc(slices.Clone(r.Constraints), hasReadings)
+			for _, value := range c.NotValues {
+				constraints := append(slices.Clip(others), c.With([]string{value}, nil))
+				all = append(all, pr.translator.formula(solver.View{}, &r, constraints...))
+			}
+		}
+	}
+	return all
+}
+
+// exceptionsBypassedBy returns a restriction for each of the excluded paths that an added
+// ALLOW rule does not exclude too.
+func (pr *prover) exceptionsBypassedBy(rule *dnf.ExpandedRule, excluded []solver.Formula) (all []restriction) {
+	var withoutPaths []dnf.Constraint
+	for _, c := range rule.Constraints {
+		switch {
+		case c.Attribute.Kind != dnf.Path:
+			withoutPaths = append(withoutPaths, c)
+		case len(c.NotValues) > 0:
+			withoutPaths = append(withoutPaths, c.With(nil, c.NotValues))
+		}
+	}
+	admitted := pr.translator.formula(solver.View{}, rule, withoutPaths...)
+	for _, paths := range excluded {
+		all = append(all, restriction{pr.solver.And(admitted, paths), admitted})
 	}
 	return all
 }

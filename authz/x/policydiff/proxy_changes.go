@@ -72,23 +72,25 @@ func (ev *evaluator) compareWaypoints(was *query.Waypoint, p *proxypath.Proxy) (
 	wasShown := was.Implementation != "" || was.StepToShow != ""
 	if was.Implementation != is.Implementation && wasShown {
 		mayLoseChecks := was.Implementation != query.Envoy && is.Implementation != query.Gowaypoint
+		losesList := was.TrustedGateways != nil && anyPolicyThat(testsGatewayHeader)
+		losesDefaults := anyPolicyThat(testsPathValues, testsAny(dnf.Host, dnf.RemoteIP))
 		all = append(all, proxyChange{
 			waypoint:        name,
 			before:          describeProxy(was),
 			after:           describeProxy(is),
-			affectsPolicies: mayLoseChecks && anyPolicyThat(testsPathValues, testsAny(dnf.Host, dnf.RemoteIP)),
+			affectsPolicies: mayLoseChecks && (losesDefaults || losesList),
 		})
 	}
 	if was.Implementation == query.Envoy || is.Implementation == query.Envoy {
 		return all // Envoy ignores the settings.
 	}
 
-	compareSetting := func(setting string, describe func(*query.Waypoint) string, dependsOnIt policyTest) {
-		if before, after := describe(was), describe(is); before != after && anyPolicyThat(dependsOnIt) {
+	compareSetting := func(setting string, describe func(*query.Waypoint) string, dependents ...policyTest) {
+		if before, after := describe(was), describe(is); before != after && anyPolicyThat(dependents...) {
 			all = append(all, proxyChange{name, setting, before, after, true})
 		}
 	}
-	compareSetting(proxysetting.TrustedGateways, describeTrustedGateways, testsAny(dnf.RemoteIP))
+	compareSetting(proxysetting.TrustedGateways, describeTrustedGateways, testsAny(dnf.RemoteIP), testsGatewayHeader)
 	compareSetting(proxysetting.KeepEscapedSlashes, describeKeptSlashes, testsPathValues)
 	return all
 }
@@ -97,6 +99,17 @@ func (ev *evaluator) compareWaypoints(was *query.Waypoint, p *proxypath.Proxy) (
 func (ev *evaluator) decidesWith(p *proxypath.Proxy, test policyTest) bool {
 	passes := func(policy istio.Policy) bool { return test(&policy) }
 	return slices.ContainsFunc(p.EnforcedPolicies(ev.Manifests), passes)
+}
+
+// testsGatewayHeader reports whether p tests a header that grants no access to a caller
+// that the list of gateways omits.
+func testsGatewayHeader(p *istio.Policy) bool {
+	names := []string{
+		"x-envoy-external-address", "x-envoy-original-path", "x-envoy-original-host", "x-envoy-attempt-count",
+	}
+	return testsConstraint(func(c dnf.Constraint) bool {
+		return c.Attribute.Kind == dnf.Header && slices.Contains(names, c.Attribute.Name)
+	})(p)
 }
 
 func describeProxy(w *query.Waypoint) string {

@@ -53,9 +53,18 @@ func TestDiffReportsSettingsOfGowaypoint(t *testing.T) {
 	}
 	const gateways, slashes = proxysetting.TrustedGateways, proxysetting.KeepEscapedSlashes
 	const edge, inner = "cluster.local/ns/a/sa/edge", "cluster.local/ns/a/sa/inner"
+	byHeader := allowRulesYAML("p", cartTargetRef, "{when: [{key: 'request.headers[X-Envoy-External-Address]', values: [192.0.2.1]}]}")
+	toEnvoy := func(list string) map[string]string {
+		return diffSides(
+			meshWithWaypoint(waypointWithSetting(gowaypointImage, gateways, list), byHeader),
+			meshWithWaypoint(waypointWithSetting("", gateways, list), byHeader))
+	}
 
 	runCommandCases(t, []commandCase{
 		{"more gateways", edit(gowaypointImage, gateways, edge, "*", byAddress), diffFiles, exitError, depends},
+		{"a gateway's header", edit(gowaypointImage, gateways, edge, "*", byHeader), diffFiles, exitError, depends},
+		{"a gateway's header on Envoy", toEnvoy(edge), diffFiles, exitError, "from gowaypoint to Envoy"},
+		{"a header that any pod could set before", toEnvoy(""), diffFiles, exitOK, "from gowaypoint to Envoy"},
 		{"the default gateways", edit(gowaypointImage, gateways, "none", "", byAddress), diffFiles, exitError, depends},
 		{"reordered gateways", edit(gowaypointImage, gateways, edge+","+inner, inner+" "+edge, byAddress), diffFiles, exitOK, "!" + depends},
 		{"gateways without addresses", edit(gowaypointImage, gateways, edge, "*", byPath), diffFiles, exitOK, "!" + depends},
@@ -78,6 +87,10 @@ func TestDiffWithholdsProofForLiftedRestrictions(t *testing.T) {
 	except := func(paths string) string {
 		return allowRulesYAML("css", cartTargetRef, operationRule("paths: ['*.css'], notPaths: ["+paths+"]"))
 	}
+	allBut := func(paths string) string {
+		return allowRulesYAML("most", cartTargetRef, operationRule("notPaths: ["+paths+"]"))
+	}
+	public := allowRulesYAML("public", cartTargetRef, operationRule("paths: ['/public/*']"))
 	php := deny("paths: ['*.php']")
 	custom := css + policyYAML("php", cartTargetRef+", action: CUSTOM, provider: {name: opa}, rules: ["+operationRule("paths: ['*.php']")+"]")
 	onlyWeb := allowRulesYAML("web", cartTargetRef, "{from: [{source: {namespaces: [web]}}]}")
@@ -90,10 +103,14 @@ func TestDiffWithholdsProofForLiftedRestrictions(t *testing.T) {
 		{"a removed CUSTOM policy", onOurs(custom, css), diffFiles, exitError, lifted},
 		{"a removed exception", onOurs(except("'*.php'"), css), diffFiles, exitError, lifted},
 		{"one of two exceptions", onOurs(except("'*.php', '*.jsp'"), except("'*.php'")), diffFiles, exitError, lifted},
+		{"a suffix beside an exception", onOurs(allBut("'*.php'"), allBut("'*.php'")+css), diffFiles, exitError, lifted},
+		{"a suffix beside an excluded page", onOurs(allBut("/admin"), allBut("/admin")+css), diffFiles, exitError, lifted},
 		{"beside a visible change", onOurs(deny("paths: ['*.php', /a.css]"), css), diffFiles, exitDenied, lifted},
 
 		{"on Envoy", edit("", php, css), diffFiles, exitOK, proved},
 		{"a visible change", onOurs(deny("paths: [/a.css]"), css), diffFiles, exitDenied, proved},
+		{"a prefix beside an exception", onOurs(allBut("/admin"), allBut("/admin")+public), diffFiles, exitOK, proved},
+		{"a suffix with the same exception", onOurs(allBut("'*.php'"), allBut("'*.php'")+except("'*.php'")), diffFiles, exitOK, proved},
 		{"a further value", onOurs(php, deny("paths: ['*.php', '/a/b.php']")), diffFiles, exitOK, proved},
 		{"a redundant value", onOurs(deny("paths: ['*.php', /a.php]"), php), diffFiles, exitOK, proved},
 		{"limited to the Service's port", onOurs(php, deny("paths: ['*.php'], ports: ['80']")), diffFiles, exitOK, "!" + lifted},
