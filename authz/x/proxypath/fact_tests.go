@@ -43,11 +43,19 @@ func newFactTests(constraints []dnf.Constraint) *factTests {
 	}
 }
 
-// testsAt returns the tests in the policies of the proxy of r.
+// testsAt returns the tests in the policies of the proxy of r. It may omit those of the
+// rules for other paths and hosts.
 func (e *Evaluator) testsAt(r *ProxyResult) *factTests {
 	if r.Rules.tests == nil {
 		isForOthers := func(p istio.Policy) bool { return !r.Target.IsSelectedBy(p.Namespace, p.Spec) }
-		r.Rules.tests = newFactTests(constraintsOf(slices.DeleteFunc(e.policiesOf(r.Proxy), isForOthers)))
+		policies := slices.DeleteFunc(e.policiesOf(r.Proxy), isForOthers)
+		r.Rules.tests = newFactTests(constraintsOf(policies))
+		if len(r.Rules.tests.peerIPs) > maxUnscopedAddresses {
+			r.Rules.scoped = newScopedTests(policies, &r.Target.Target)
+		}
+	}
+	if r.Rules.scoped != nil && hasFinalScope(r) {
+		return r.Rules.scoped.testsFor(r)
 	}
 	return r.Rules.tests
 }

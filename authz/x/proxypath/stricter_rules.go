@@ -33,12 +33,9 @@ func NewRuleSearch(p *Proxy, policies []istio.Policy) *RuleSearch {
 			action = securityv1beta1.AuthorizationPolicy_ALLOW
 		}
 		for _, rule := range policy.Spec.GetRules() {
-			spec := &securityv1beta1.AuthorizationPolicy{
-				TargetRef:  policy.Spec.GetTargetRef(),
-				TargetRefs: policy.Spec.GetTargetRefs(),
-				Action:     action,
-				Rules:      []*securityv1beta1.Rule{rule},
-			}
+			spec := withOnlyRule(policy, rule).Spec
+			spec.Action = action
+			spec.ActionDetail = nil
 			if key := policy.Namespace + manifest.DigestOf(spec); !seen[key] {
 				seen[key] = true
 				rules.add(istio.Policy{Namespace: policy.Namespace, Name: strconv.Itoa(len(seen)), Spec: spec})
@@ -99,11 +96,29 @@ func (t *ruleTree) hasRuleOnlyFor(request, other *authz.Request) bool {
 		return false
 	case len(t.rules) == 1:
 		return !t.matches(other)
-	case t.halves == nil:
+	}
+	t.split()
+	return t.halves[0].hasRuleOnlyFor(request, other) || t.halves[1].hasRuleOnlyFor(request, other)
+}
+
+// appendMatches appends the indexes of the rules of t that match request, plus offset.
+func (t *ruleTree) appendMatches(indexes []int, offset int, request *authz.Request) []int {
+	switch {
+	case len(t.rules) == 0 || !t.matches(request):
+		return indexes
+	case len(t.rules) == 1:
+		return append(indexes, offset)
+	}
+	t.split()
+	indexes = t.halves[0].appendMatches(indexes, offset, request)
+	return t.halves[1].appendMatches(indexes, offset+len(t.halves[0].rules), request)
+}
+
+func (t *ruleTree) split() {
+	if t.halves == nil {
 		middle := len(t.rules) / 2
 		t.halves = []ruleTree{{rules: t.rules[:middle], target: t.target}, {rules: t.rules[middle:], target: t.target}}
 	}
-	return t.halves[0].hasRuleOnlyFor(request, other) || t.halves[1].hasRuleOnlyFor(request, other)
 }
 
 func (t *ruleTree) matches(r *authz.Request) bool {
