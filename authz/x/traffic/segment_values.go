@@ -117,7 +117,7 @@ func (v *segmentValues) add(value string, form rune, n int) {
 func (v *segmentValues) areResourceNames(limit int) bool {
 	count := len(v.isRepeated)
 	areRepeated := 2*v.repeated >= count || v.repeated > limit
-	haveOneForm := v.commonestForm > limit && 4*v.commonestForm >= 3*count
+	haveOneForm := v.commonestForm > limit && 2*v.commonestForm >= count
 	return count > limit && (areRepeated || haveOneForm)
 }
 
@@ -131,7 +131,7 @@ const (
 // formOf returns a character that is equal for similar values of segments[i], such as '-'
 // for slugs and '(' for OData keys. It returns noForm for what a scanner could guess.
 func formOf(segments []string, i int) rune {
-	value := segments[i]
+	value, isFile := withoutFileExtension(segments[i])
 	isLast := strings.Join(segments[i+1:], "") == ""
 	isPunctuation := func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) }
 	switch at := strings.IndexFunc(value, isPunctuation); {
@@ -141,12 +141,20 @@ func formOf(segments []string, i int) rune {
 		return anyForm
 	case at >= 0 && value[at] == '(':
 		return '('
-	case path.Ext(value) != "":
-		return noForm
 	case at >= 0:
 		return rune(value[at])
-	case strings.ContainsFunc(value, unicode.IsDigit):
+	case !isFile && strings.ContainsFunc(value, unicode.IsDigit):
 		return numberForm
 	}
 	return noForm
+}
+
+// withoutFileExtension returns the name in a segment such as logo.png, and whether it had
+// an extension. A longer ending is more likely a part of the name, as in ann.miller.
+func withoutFileExtension(segment string) (name string, isFile bool) {
+	extension := path.Ext(segment)
+	if extension == "" || len(extension) > len(".html") {
+		return segment, false
+	}
+	return strings.TrimSuffix(segment, extension), true
 }

@@ -22,6 +22,11 @@ func TestRareValuesBecomeWildcards(t *testing.T) {
 		{"/users/NAME%40example.com", 1, "/users/{*}"},
 		{"/users/NAME@mail.example.pl", 2, "/users/{*}"},
 		{"/odata/Users('NAME@example.com')", 1, "/odata/{*}"},
+		{"/users/NAME%40m%C3%BCnchen.de /users/NAME@21.cn /users/NAME-@example.org", 1, "/users/{*}"},
+		{"/api/users;email=NAME@example.com", 1, "/api/users;*"},
+		{"/users/NAME.miller", 60, "/users/{*}"},
+		{"/wiki/NAME /wiki/NAME_Hall /wiki/Lake_NAME", 60, "/wiki/{*}"},
+		{"/img/red-NAME.jpg", 60, "/img/{*}"},
 		{"/odata/Users('NAME')", 60, "/odata/{*}"},
 		{"/blog/how-to-NAME", 60, "/blog/{*}"},
 		{"/users/NAME/profile", 60, "/users/{*}/profile"},
@@ -30,7 +35,7 @@ func TestRareValuesBecomeWildcards(t *testing.T) {
 		{"/admin/NAME.html", 60, keepsPaths},
 		{"/admin/NAME /admin/wp-NAME /admin/NAME.txt", 60, keepsPaths},
 		{"/NAME/config", 200, keepsPaths},
-		{"/img/NAME@2x.png /npm/NAME@4.17.min.js", 1, keepsPaths},
+		{"/img/NAME@2x.png /img/NAME@large.png /npm/NAME@1.0.0-beta.1 /npm/NAME@4.17.min.js", 1, keepsPaths},
 	} {
 		var log strings.Builder
 		var want []string
