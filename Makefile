@@ -264,7 +264,7 @@ bench-authz: ## Benchmark authz against Envoy, cedar-go and OPA, and write BENCH
 ##@ Linters and dependencies
 
 # The Go modules, and the build tags that enable all of their tests.
-MODULES ?= . e2e e2e/gatewayapi e2e/bench/authz e2e/browser release
+MODULES ?= . e2e e2e/gatewayapi e2e/bench/authz e2e/browser e2e/openshift release
 TAGS_. := --build-tags $(TAG),luajit,alone,source
 TAGS_e2e := --build-tags $(TAG),alone,backends,cgroup,gigabyte,lab,multicluster,envoy,releases,sweep,zipkin,prometheus
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab

@@ -29,7 +29,7 @@ newest_tag() { (cd / && go list -m -versions "$module") | tr ' ' '\n' | grep -E 
 # drop_replacements drops each replacement of a module whose required version can be downloaded.
 drop_replacements() {
 	local path required
-	for path in $(go list -m -f '{{if and .Replace .Replace.Version}}{{.Path}}{{end}}' all); do
+	for path in $(go list -m -f '{{if .Replace}}{{.Path}}{{end}}' all | grep -v /gowaypoint/); do
 		required=$(go list -m -f '{{.Path}}@{{.Version}}' "$path")
 		if (cd / && go mod download "$required") 2>/dev/null; then
 			go mod edit -dropreplace "$path"

@@ -9,7 +9,7 @@ replace (
 
 // These repeat e2e/go.mod, which gives the reason.
 replace (
-	github.com/openshift/api => github.com/openshift/api v0.0.0-20260501191448-a49973eaef53
+	github.com/openshift/api => ../openshift
 	istio.io/api => istio.io/api v1.32.2
 	istio.io/client-go => istio.io/client-go v1.32.1
 )

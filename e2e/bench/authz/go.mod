@@ -9,7 +9,7 @@ replace (
 
 // These repeat e2e/go.mod, which gives the reason.
 replace (
-	github.com/openshift/api => github.com/openshift/api v0.0.0-20260501191448-a49973eaef53
+	github.com/openshift/api => ../../openshift
 	istio.io/api => istio.io/api v1.32.2
 	istio.io/client-go => istio.io/client-go v1.32.1
 )
@@ -57,7 +57,6 @@ require (
 	github.com/xeipuuv/gojsonpointer v0.0.0-20190905194746-02993c407bfb // indirect
 	github.com/xeipuuv/gojsonreference v0.0.0-20180127040603-bd5ef7bd5415 // indirect
 	github.com/yashtewari/glob-intersection v0.2.0 // indirect
-	go.yaml.in/yaml/v2 v2.4.5 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
 	golang.org/x/exp v0.0.0-20261113113407-e3970619a1a4 // indirect
 	golang.org/x/net v0.65.0 // indirect
@@ -66,5 +65,4 @@ require (
 	google.golang.org/genproto/googleapis/api v0.0.0-20261221170044-6871568f69e5 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20261221170044-6871568f69e5 // indirect
 	istio.io/api v1.32.3-0.20270106193202-b76090441202 // indirect
-	sigs.k8s.io/yaml v1.6.0 // indirect
 )
