@@ -36,8 +36,6 @@ type proxyProfile struct {
 	trustedGateways string
 	// jwtRules is a digest of those rules, or "" if there are none.
 	jwtRules string
-	// requiresMTLS is true if the proxy may close a client's plaintext connection.
-	requiresMTLS bool
 	// dependents matches the requests on which changedSetting has an effect that no replay shows.
 	dependents     *ruleMatcher
 	changedSetting string
@@ -69,14 +67,10 @@ func (r *profiledRevision) profileOf(p *proxypath.Proxy) *proxyProfile {
 
 	profile.settings = fmt.Sprint(p.Enforcer, p.Port, p.WaypointIdentity, p.ReceivesPlaintext, p.Target.TrustDomains)
 	if w := p.Runtime(); w != nil {
-		profile.trustedGateways = fmt.Sprint(w.TrustedGateways)
+		profile.trustedGateways = describeTrustedGateways(w)
 		profile.settings += string(w.Implementation) + profile.trustedGateways
 	}
 	profile.jwtRules = digestOfJWTRules(r.Manifests, p)
-	if w := p.Target.Workload; w != nil && p.WaypointIdentity == "" && p.Enforcer != istio.ByGateway {
-		isStrict := func(m manifest.MTLSSetting) bool { return m.Mode == manifest.MTLSStrict }
-		profile.requiresMTLS = slices.ContainsFunc(r.Manifests.MTLSModesIn(p.Target.Version, w, p.Port), isStrict)
-	}
 
 	if r.proxies == nil || len(r.proxies) >= maxCachedProfiles {
 		r.proxies = map[*proxypath.Proxy]*proxyProfile{}

@@ -5,6 +5,7 @@ import (
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
@@ -21,8 +22,9 @@ type PartialRequest struct {
 	// IsDenied and IsAllowed are both false if the policies' decision is unknown.
 	IsDenied, IsAllowed bool
 	AsksProvider        bool
-	// LacksMethod and LacksPath are true if Results has only a placeholder for that attribute.
-	LacksMethod, LacksPath bool
+	// LacksMethod, LacksPath and LacksClient are true if Results has only a placeholder for
+	// that attribute.
+	LacksMethod, LacksPath, LacksClient bool
 	// MayBePlaintext is true if nothing shows that the client uses mutual TLS.
 	MayBePlaintext bool
 	// HasOwnAddress is true if its remote address is the caller's, although it forwards another.
@@ -58,6 +60,14 @@ func NewEditFinder(before, after PolicyRevision, masked MaskedPathTest) *EditFin
 // Find returns why r may change, or nil if it cannot.
 func (f *EditFinder) Find(r *PartialRequest) *PossibleChange {
 	old, current := r.Results.Before, r.Results.After
+	if u := findEditedUnknown(f.before.unknownsFor(r, old), f.after.unknownsFor(r, current)); u != nil {
+		name := manifest.ObjectName(u.Object)
+		return &PossibleChange{Cause: name + " applies differently, and is not evaluated", DependsOn: "effect of " + name}
+	}
+	if r.MayBePlaintext && !r.IsDenied && startsRequiringMTLS(old.Chains, current.Chains) {
+		return &PossibleChange{Cause: "a PeerAuthentication starts to require mutual TLS", DependsOn: "client identity"}
+	}
+
 	compare := func(i, k int) *PossibleChange { return f.compareProxies(r, old.Results[i], current.Results[k]) }
 	if len(old.Paths) == 1 && len(current.Paths) == 1 {
 		return compare(0, 0)
@@ -66,6 +76,43 @@ func (f *EditFinder) Find(r *PartialRequest) *PossibleChange {
 		return found
 	}
 	return findUnmatchedPath(current.Paths, old.Paths, func(k, i int) *PossibleChange { return compare(i, k) })
+}
+
+// startsRequiringMTLS reports whether some pods of a destination stop accepting plaintext.
+func startsRequiringMTLS(old, current *proxypath.Chains) bool {
+	for workload, isStrict := range current.RequiresMTLS {
+		wasStrict, existed := old.RequiresMTLS[workload]
+		if !existed { // A new or renamed workload is compared with the others.
+			wasStrict = old.MayRequireMTLS
+		}
+		if isStrict && !wasStrict {
+			return true
+		}
+	}
+	return false
+}
+
+// unknownsFor returns the objects that may affect request, and that are not evaluated. a is
+// its result in r.
+func (r *profiledRevision) unknownsFor(request *PartialRequest, a *proxypath.AuthzResultsByPath) []*manifest.Unknown {
+	all := a.DecidingUnknowns()
+	if request.IsDenied || !request.LacksClient {
+		return all
+	}
+	// The client may have a sidecar, which follows the destination's settings for TLS.
+	return append(all, r.Manifests.UnknownsFor(manifest.AtConnection, a.Destination)...)
+}
+
+// findEditedUnknown returns an object that only one of the lists has in this form, or nil.
+func findEditedUnknown(old, current []*manifest.Unknown) *manifest.Unknown {
+	for _, lists := range [][2][]*manifest.Unknown{{current, old}, {old, current}} {
+		for _, u := range lists[0] {
+			if !slices.ContainsFunc(lists[1], u.Equal) {
+				return u
+			}
+		}
+	}
+	return nil
 }
 
 // findUnmatchedPath returns a cause unless each of own has an equivalent among others.
@@ -112,15 +159,15 @@ func (f *EditFinder) compareProxies(r *PartialRequest, old, current []proxypath.
 	if r.IsDenied {
 		return nil
 	}
-	if found := f.compareAuthentication(r, old, current); found != nil {
-		return found
+	if f.before.jwtRulesAt(old) != f.after.jwtRulesAt(current) {
+		return &PossibleChange{Cause: "its RequestAuthentications changed", DependsOn: "token"}
 	}
 	if r.IsAllowed && !r.AsksProvider {
 		return nil
 	}
 
 	if len(old) != len(current) {
-		return &PossibleChange{Cause: "it passes other proxies"}
+		return &PossibleChange{Cause: "other proxies have policies for it"}
 	}
 	for i := range current {
 		if found := f.compareRules(r, &old[i], &current[i]); found != nil {
@@ -152,27 +199,13 @@ func (f *EditFinder) compareUnloggedInput(r *PartialRequest, old, current []prox
 	return nil
 }
 
-// compareAuthentication looks for a changed check that precedes the policies. It can reject
-// a request that they allow.
-func (f *EditFinder) compareAuthentication(r *PartialRequest, old, current []proxypath.ProxyResult) *PossibleChange {
-	describe := func(side *profiledRevision, results []proxypath.ProxyResult) (jwtRules string, requiresMTLS bool) {
-		for i := range results {
-			profile := side.profileOf(results[i].Proxy)
-			jwtRules += profile.jwtRules
-			requiresMTLS = requiresMTLS || profile.requiresMTLS
-		}
-		return jwtRules, requiresMTLS
+// jwtRulesAt identifies the JWT rules of the proxies on a path. They can reject a request
+// that the policies allow.
+func (r *profiledRevision) jwtRulesAt(results []proxypath.ProxyResult) (digests string) {
+	for i := range results {
+		digests += r.profileOf(results[i].Proxy).jwtRules
 	}
-	oldRules, requiredMTLS := describe(&f.before, old)
-	rules, requiresMTLS := describe(&f.after, current)
-
-	switch {
-	case oldRules != rules:
-		return &PossibleChange{Cause: "its RequestAuthentications changed", DependsOn: "token"}
-	case r.MayBePlaintext && requiresMTLS && !requiredMTLS:
-		return &PossibleChange{Cause: "a PeerAuthentication starts to require mutual TLS", DependsOn: "client identity"}
-	}
-	return nil
+	return digests
 }
 
 type ruleEditKey struct {

@@ -71,10 +71,10 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 	}
 	plaintext := !behindWaypoint && f.clientConnectsWithoutMTLS(p)
 	for _, m := range f.manifests.MTLSModesIn(p.Target.Version, w, p.Port) {
+		f.foundPaths.recordMTLSMode(w, m.Mode == manifest.MTLSStrict)
 		t := inboundConnectionMode{appliesWhenText: mtlsModeConditionPrefix + m.Mode, plaintext: plaintext}
 		switch {
 		case m.Mode == manifest.MTLSStrict:
-			f.foundPaths.MayRequireMTLS = true
 			if plaintext || f.Anonymous {
 				t.plaintext = true
 				t.rejectionReason = m.PeerAuthenticationName + PlaintextRejection
@@ -95,6 +95,16 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 		all[0].appliesWhenText = ""
 	}
 	return all
+}
+
+// recordMTLSMode records one of the modes of mutual TLS that w may have.
+func (c *Chains) recordMTLSMode(w *istio.Workload, isStrict bool) {
+	if c.RequiresMTLS == nil {
+		c.RequiresMTLS = map[istio.Object]bool{}
+	}
+	name := istio.Object{Namespace: w.Namespace, Name: w.Name}
+	c.RequiresMTLS[name] = c.RequiresMTLS[name] || isStrict
+	c.MayRequireMTLS = c.MayRequireMTLS || isStrict
 }
 
 // gatewayConnectionModes returns the ways in which a connection may arrive at p.

@@ -108,6 +108,9 @@ type Chains struct {
 	VariesOnlyByPod bool
 	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
 	MayRequireMTLS bool
+	// RequiresMTLS says so for each workload that clients reach directly, by its namespace
+	// and name. Paths omit the proxies that have no policy.
+	RequiresMTLS map[istio.Object]bool
 	// IgnoresIdentity is true if the destination is a gateway whose listeners do
 	// not use mutual TLS, so that its policies see no client identity.
 	IgnoresIdentity bool

@@ -142,6 +142,7 @@ func (c *Comparison) findCause(e *LogEntry, before, after *ReplayResult) *policy
 		AsksProvider:   len(after.providers) > 0,
 		LacksMethod:    e.Logged&Method == 0,
 		LacksPath:      e.Logged&Path == 0,
+		LacksClient:    e.ClientIdentity == "",
 		MayBePlaintext: e.ClientIdentity == "" && !e.atWaypoint && !e.loggedByClientProxy,
 		HasOwnAddress:  e.UnloggedClientIP.IsValid(),
 	})

@@ -217,11 +217,15 @@ func TestReplayComparesAuthenticationAndSettings(t *testing.T) {
 	}
 	mergesSlashes := meshConfig("pathNormalization: {normalization: MERGE_SLASHES}")
 	onImage := func(image string) string { return meshWithWaypoint(waypointWithImage(image), needsToken) }
+	trusting := func(list string) string {
+		return meshWithWaypoint(waypointWithSetting(gowaypointImage, "GOWAYPOINT_TRUSTED_GATEWAYS", list), needsToken)
+	}
 
 	const fromShop = "rules: [{from: [{source: {namespaces: [shop]}}]}]"
 	emptySelector := editAndSidecarLog(ambientMesh()+policyYAML("p", fromShop), ambientMesh()+policyYAML("p", "selector: {}, "+fromShop))
 
 	runCommandCases(t, []commandCase{
+		{"reordered gateways", editAndLog("/cart", trusting("*/sa/a,*/sa/b"), trusting("*/sa/b,*/sa/a")), compareWithOld, exitOK, noDecisionsChanged},
 		{"deleted authentication", edit(needsToken, login("cart", issuer), ""), compareWithOld, exitDenied, tokensChanged},
 		{"an audience", edit(needsToken, login("cart", issuer), login("cart", issuer+", audiences: [b]")), compareWithOld, exitDenied, tokensChanged},
 		{"other keys", edit(needsToken, login("cart", issuer), login("cart", strings.Replace(issuer, "keys", "new", 1))), compareWithOld, exitDenied, tokensChanged},
@@ -247,6 +251,51 @@ func TestReplayComparesAuthenticationAndSettings(t *testing.T) {
 }
 
 // TestReplayPreviewsDenialsOfSomeClients uses logs without identities, on Envoy.
+func TestReplayComparesWithoutPolicies(t *testing.T) {
+	strict := objectYAML("security.istio.io/v1", "PeerAuthentication", "strict", "", "mtls: {mode: STRICT}")
+	denyAll := policyYAML("p", cartSelector+denyAllSpec)
+	v2 := strings.Replace(cartDeploymentYAML("version: v2"), "name: cart", "name: cart-v2", 1)
+	strictV2 := objectYAML("security.istio.io/v1", "PeerAuthentication", "v2", "", "selector: {matchLabels: {version: v2}}, mtls: {mode: STRICT}")
+	edit := func(before, after string) map[string]string {
+		files := editAndLog("", sidecarMesh()+before, sidecarMesh()+after)
+		files["log"] = `{"method":"GET","path":"/cart","code":200,"cluster":"inbound|8080||"}`
+		return files
+	}
+	const forCart = compareWithOld + " --for shop/cart"
+
+	runCommandCases(t, []commandCase{
+		{"the first policy", edit("", denyAll), forCart, exitDenied, "ALLOWED -> DENIED"},
+		{"the last policy", edit(denyAll, ""), forCart, exitDenied, "DENIED -> ALLOWED"},
+		{"only mutual TLS", edit("", strict), forCart, exitDenied, "starts to require mutual TLS"},
+		{"mutual TLS for a further workload", edit(v2+strictV2, v2+strictV2+strict), forCart, exitDenied, "starts to require mutual TLS"},
+		{"a further workload under mutual TLS", edit(strict, strict+v2), forCart, exitOK, noDecisionsChanged},
+		{"nothing to compare", edit("", ""), forCart, exitError, "!" + noDecisionsChanged},
+	})
+}
+
+func TestReplayComparesObjectsThatItDoesNotEvaluate(t *testing.T) {
+	const listed = "applies differently, and is not evaluated"
+	plugin := func(target, tag string) string {
+		return objectYAML("extensions.istio.io/v1alpha1", "WasmPlugin", "login", "", target+", phase: AUTHN, url: 'oci://login:"+tag+"'")
+	}
+	mesh := meshWithWaypoint(waypointWithImage(""), allowRulesYAML("p", cartTargetRef, "{}")) + serviceYAML("web", "")
+	edit := func(before, after string) map[string]string { return editAndLog("/cart", mesh+before, mesh+after) }
+	old := plugin(cartTargetRef, "1")
+	atWeb := strings.Replace(cartTargetRef, "name: cart", "name: web", 1)
+
+	sidecars := sidecarMesh() + allowRulesYAML("p", cartSelector, "{from: [{source: {namespaces: [web]}}]}")
+	plaintext := objectYAML("networking.istio.io/v1", "DestinationRule", "cart", "", "host: cart, trafficPolicy: {tls: {mode: DISABLE}}")
+
+	runCommandCases(t, []commandCase{
+		{"an added plugin", edit("", old), compareWithOld, exitDenied, listed},
+		{"a removed plugin", edit(old, ""), compareWithOld, exitDenied, listed},
+		{"an edited plugin", edit(old, plugin(cartTargetRef, "2")), compareWithOld, exitDenied, listed},
+		{"clients lose their identity", editAndSidecarLog(sidecars, sidecars+plaintext), compareWithOld, exitDenied, listed},
+		{"an unchanged plugin", edit(old, old), compareWithOld, exitOK, noDecisionsChanged},
+		{"another Service's plugin", edit("", plugin(atWeb, "1")), compareWithOld, exitOK, noDecisionsChanged},
+	})
+}
+
 func TestReplayPreviewsDenialsOfSomeClients(t *testing.T) {
 	const replay, previewed = "replay -f new.yaml log", "With gowaypoint"
 	rule := func(source, operation string) string {
