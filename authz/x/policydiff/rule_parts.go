@@ -108,11 +108,12 @@ func newRuleMatcher(parts ruleParts, masked MaskedPathTest) *ruleMatcher {
 		Rules:  []*securityv1beta1.Rule{rule},
 	}
 	chain, err := proxypath.CompileAlone(spec)
+	forAnyMethod := func() *ruleMatcher { return newRuleMatcher(parts.withoutMethods(), masked) }
 	return &ruleMatcher{
 		matchesAll:          err != nil,
 		chain:               chain,
 		dependsOnMaskedText: masked(spec),
-		forAnyMethod:        sync.OnceValue(func() *ruleMatcher { return newRuleMatcher(parts.withoutMethods(), masked) }),
+		forAnyMethod:        sync.OnceValue(forAnyMethod),
 	}
 }
 
