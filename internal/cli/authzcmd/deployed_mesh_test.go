@@ -49,6 +49,8 @@ func TestDeployedManifestsAreEvaluated(t *testing.T) {
 			side + "/apps/policy/p.yaml": denyAdmin, side + "/apps/policy/kustomization.yaml": "resources: [p.yaml]",
 		})
 	}
+	meshWide := filesFromManifests(shopNamespaceYAML(""), serviceYAML("cart", ""), cartDeploymentYAML(""),
+		"---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: nothing, namespace: istio-system}, spec: {}}\n")
 	unlabeled := filesFromManifests(shopNamespaceYAML(""), serviceYAML("cart", ""), cartDeploymentYAML(""),
 		policyYAML("p", cartSelector+onlyFront))
 	runCommandCases(t, []commandCase{
@@ -80,6 +82,8 @@ func TestDeployedManifestsAreEvaluated(t *testing.T) {
 			"check . --for Service/shop/web", exitOK, "ALLOW"},
 		{"Namespace without labels", unlabeled, "check ." + checkAdmin, exitError, "labeled for sidecars: DENY"},
 		{"Namespace labeled by kubectl", unlabeled, "check . --pods sidecar" + checkAdmin, exitDenied, "shop/p"},
+		{"mesh-wide policy, and no Namespace has labels", meshWide, "check ." + checkAdmin, exitError, "ambient mode: DENY"},
+		{"mesh-wide policy with --pods", meshWide, "check . --pods ambient" + checkAdmin, exitDenied, "istio-system/nothing"},
 		{"policy added to a Namespace without labels", diffInputFiles(unlabeled["m.yaml"],
 			policyYAML("deny", cartSelector+denyAllSpec)), "diff a.yaml b.yaml", exitDenied, "DEPENDS"},
 	})
