@@ -66,6 +66,15 @@ func awaitZtunnelPolicies(t *testing.T, i *Istiod, n int) map[string]model.Workl
 	return sent
 }
 
+// ztunnelMatches reports whether ztunnel's policy a matches the connection of q.
+func ztunnelMatches(a *security.Authorization, q *query.Query) bool {
+	return ztun.ConnInfoForAuthz{
+		Principal:   q.ClientIdentity,
+		SourceIP:    q.SourceIP,
+		Destination: netip.AddrPortFrom(q.DestinationIP, q.Port),
+	}.MatchesPolicy(a)
+}
+
 func testZtunnelDecisions(t *testing.T, trustDomains []string) {
 	const n = 600
 	random := rand.New(rand.NewPCG(3, 4))
@@ -112,11 +121,7 @@ func testZtunnelDecisions(t *testing.T, trustDomains []string) {
 		for _, q := range buildSampleConnections() {
 			r, err := q.ToAuthzRequest(pathnorm.None)
 			testutil.NoError(t, err)
-			want := ztun.ConnInfoForAuthz{
-				Principal:   q.ClientIdentity,
-				SourceIP:    q.SourceIP,
-				Destination: netip.AddrPortFrom(q.DestinationIP, q.Port),
-			}.MatchesPolicy(a)
+			want := ztunnelMatches(a, &q)
 			if want {
 				matched++
 			}
