@@ -63,20 +63,32 @@ func (g glob) hasFixedEnd() bool {
 func (t pathTest) mayMatchAnyOf(o *pathOutline) bool {
 	if t.pattern == nil {
 		template := t.template.forAnySpelling()
-		return template.mayStartWith(o.start) && o.MayContain(template.literalSuffix)
+		return template.mayStartWith(o.start) && o.mayContainLiteralsOf(template)
 	}
 	text := t.pattern.forAnySpelling().textToMatch
+	path, _, _ := strings.Cut(text, "?")
 	switch t.pattern.matchOp {
 	case opExact:
-		return strings.HasPrefix(text, o.start)
+		return strings.HasPrefix(text, o.start) && o.MayContain(path)
 	case opPrefix:
-		return startAlike(text, o.start)
+		return startAlike(text, o.start) && o.MayContain(path)
 	case opSuffix:
 		return t.query != "" || o.MayContain(text)
 	case opRegex:
 		return startAlike(lowerASCII(t.pattern.regex.asciiPrefix()), o.start)
 	}
 	return true
+}
+
+// mayContainLiteralsOf reports whether a reading in o can have each literal of t, a result
+// of forAnySpelling.
+func (o *pathOutline) mayContainLiteralsOf(t *Template) bool {
+	for _, token := range t.pathPrefixTokens {
+		if token != segmentWildcard && !o.MayContain(token) {
+			return false
+		}
+	}
+	return o.MayContain(t.literalSuffix)
 }
 
 // mayStartWith reports whether t, a result of forAnySpelling, matches any path with that start.

@@ -47,7 +47,8 @@ func TestOutlineAllowsOnlyWhatAllReadingsDo(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	values := strings.Fields(`/ /* /admin /admin/ /admin* /admin/* /Admin/* /app /app* /app/* /app/admin /app/admin/* /app/v1/*
 		/a.php /app/a%20x /app/i* *.php *.PHP */admin */admin/ *admin *%20 *i /{*} /{*}/admin /app/{*} /app/{**} /{*}/v1/{**}
-		/app/{**}/x /{**}/admin /app/{*}/x/ /{*}/{*}/{*}`)
+		/app/{**}/x /{**}/admin /app/{*}/x/ /{*}/{*}/{*}
+		/{*}/{*}/admin/{**} /app/admin?x.php /app/a?x* /app/a%3F* /app/admin;*`)
 	expressions := []string{".+", "/app/.*", "/app/.+", "/App.*x", "/admin|/app.*", "/app/[a-z]+"}
 	rewrites := []PrefixRewrite{
 		{}, {}, {}, {Prefix: "/app", Replacement: "/"}, {Prefix: "/app", Replacement: "/static/"},
@@ -121,6 +122,10 @@ func TestLongPathIsDecidedByItsOutline(t *testing.T) {
 		{action: Deny, value: "/{*}/admin/{**}", path: "/table/v1/car/" + list},
 		{action: Deny, value: "*.bak", path: "/table/v1/car/" + list, want: limit},
 		{action: Deny, value: "*.bak", path: "/bucket/" + key},
+		{action: Deny, value: "/bucket/{*}/admin/{**}", path: "/bucket/" + key},
+		{action: Deny, value: "/bucket/{*}/admin/{**}", path: "/bucket/x%2F%2541dmin/" + key, want: limit},
+		{action: Deny, value: "/bucket/private*", path: "/bucket//" + key},
+		{action: Deny, value: "/bucket/private*", path: "/bucket//Private" + key, want: limit},
 		{action: Deny, value: "*.bak", path: "/bucket/x%252EBak%3F" + key, want: limit},
 		{action: Deny, value: "/metrics", path: "/METRICS/;" + list, want: limit},
 		{action: Deny, value: "/metrics", path: "/metrics.;" + list, want: limit},

@@ -106,6 +106,7 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 		{"/pub/*", "/%70ub/" + strings.Repeat("a", 9<<10), 403},
 		{"/pub/*", "/admin/%2e%2e/pub/" + strings.Repeat("a", 9<<10), 403},
 		{"/pub/*", "/pub/%25252e%25252e/" + strings.Repeat("a", 9<<10), 403},
+		{"/pub/*", "/pub/" + strings.Repeat("./", 5<<10) + "%2e", 403},
 		{"/pub/*", "/pub/%2500" + strings.Repeat("a", 9<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {

@@ -1,6 +1,9 @@
 package pathnorm
 
-import "strings"
+import (
+	"cmp"
+	"strings"
+)
 
 // An Outline is what is known about the [Readings] of a path without listing them. It
 // also holds for a backend that decodes the path any number of times. The zero Outline
@@ -15,8 +18,8 @@ type Outline struct {
 }
 
 // maxSearchedBytes is the length of the longest path that [Outline.MayContain] searches,
-// which it does once for each rule. nginx and Apache accept request lines of that length.
-const maxSearchedBytes = 8 << 10
+// which it does once for each rule. Node.js accepts that much, and nginx and Apache half.
+const maxSearchedBytes = 16 << 10
 
 // OutlineOf returns the outline of path, which must have no query. It is the zero Outline
 // if the path may hide a "..".
@@ -26,6 +29,11 @@ func OutlineOf(path string) Outline {
 		return Outline{}
 	}
 	outline := Outline{Beginning: plainBeginning(path)}
+	// A router that uses path.Clean takes /a/. for /a.
+	rest := decoded[len(outline.Beginning):]
+	if strings.HasSuffix(decoded, "/.") && strings.Trim(rest, "/.") == "" {
+		outline.Beginning = cmp.Or(strings.TrimSuffix(outline.Beginning, "/"), "/")
+	}
 	if len(path) <= maxSearchedBytes {
 		outline.decoded = strings.ToLower(Comparable(decoded))
 	}
