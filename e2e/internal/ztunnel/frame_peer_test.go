@@ -146,8 +146,8 @@ func (p *framePeer) sendData(data []byte, end bool) error {
 // sendUntilReset sends a byte at a time until the peer resets the stream.
 func (p *framePeer) sendUntilReset() error {
 	for deadline := time.Now().Add(stepTimeout); time.Now().Before(deadline); {
-		if err := p.sendData([]byte{0}, false); err != nil {
-			return err
+		if p.sendData([]byte{0}, false) != nil {
+			return nil //nolint:nilerr // the connection has ended, which the next step receives
 		}
 		select {
 		case <-p.reset:
