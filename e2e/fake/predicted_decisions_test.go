@@ -44,6 +44,7 @@ var predictedPolicies = []struct{ allow, deny string }{
 // A predictedRequest is a generated request, and what the proxy did with it.
 type predictedRequest struct {
 	service, host, path, forwardedFor string
+	from                              string // names client in a fixture
 	client                            *Pod
 	token                             string
 
@@ -107,13 +108,14 @@ const predictedGateway = "sleep"
 func (p *predictionTest) run() {
 	t := p.T
 	base := readCorrectMeshes(t)["jwt"].parent
-	repository := append(base.manifests("manifests"), predictedManifests(base.value("jwks")))
-	proxyConfig := string(testutil.Must(json.Marshal(map[string]any{"proxyMetadata": p.settings})))
-	for i, text := range repository {
-		repository[i] = strings.Replace(text, "{sidecar.istio.io/proxyImage:", "{proxy.istio.io/config: '"+proxyConfig+"', sidecar.istio.io/proxyImage:", 1)
+	repository, m := p.start(base.manifests("manifests"), predictedManifests(base.value("jwks")), base.manifests("generated"))
+	random := rand.New(rand.NewPCG(1, 2))
+	for i := range 30 * len(predictedPolicies) {
+		r := generateRequest(random, m, base.value("token"))
+		r.service = fmt.Sprint("service-", i%len(predictedPolicies))
+		p.requests = append(p.requests, r)
 	}
-	p.cluster = deploy(t, slices.Concat(repository, base.manifests("generated"))...)
-	p.sendRequests(Start(t, Options{Base: p.cluster.meshManifests(), MeshConfig: "defaultConfig: " + proxyConfig}), base.value("token"))
+	p.send(m)
 	p.checkSettingsMatter()
 
 	// The pods identify the clients in the log, and show that none is a gateway.
@@ -145,6 +147,18 @@ func (p *predictionTest) run() {
 			t.Errorf("%s with %s decided too few requests, want at least %d%%", c.name, c.file, c.decidedPercent)
 		}
 	}
+}
+
+// start deploys a mesh with p.settings. It returns the manifests that its owner would commit,
+// which are base and services.
+func (p *predictionTest) start(base []string, services string, generated []string) (repository []string, m *Mesh) {
+	repository = append(base, services)
+	proxyConfig := string(testutil.Must(json.Marshal(map[string]any{"proxyMetadata": p.settings})))
+	for i, text := range repository {
+		repository[i] = strings.Replace(text, "{sidecar.istio.io/proxyImage:", "{proxy.istio.io/config: '"+proxyConfig+"', sidecar.istio.io/proxyImage:", 1)
+	}
+	p.cluster = deploy(p.T, slices.Concat(repository, generated)...)
+	return repository, Start(p.T, Options{Base: p.cluster.meshManifests(), MeshConfig: "defaultConfig: " + proxyConfig})
 }
 
 // checkSettingsMatter fails the test unless each setting, and nothing else, lets one of the
@@ -186,34 +200,37 @@ func predictedManifests(jwks string) string {
 	return strings.Join(documents, "\n---\n")
 }
 
-// sendRequests sets p.requests and p.logLines.
-func (p *predictionTest) sendRequests(m *Mesh, token string) {
-	random := rand.New(rand.NewPCG(1, 2))
+// generateRequest returns a request without its Service.
+func generateRequest(random *rand.Rand, m *Mesh, token string) *predictedRequest {
+	from := pick(random, "sleep", "curl", "sleep.other")
+	return &predictedRequest{
+		from:         from,
+		host:         pick(random, "shop.example", "admin.example", "ADMIN.example", "admin.example:80", "admin.example."),
+		path:         generatePath(random),
+		forwardedFor: pick(random, "", "", "203.0.113.7", "203.0.113.7", "198.51.100.1", "203.0.113.7,192.0.2.9"),
+		client:       m.ClientPod(from),
+		token:        pick(random, "", token),
+	}
+}
+
+// send sends p.requests, records their outcomes, and sets p.logLines.
+func (p *predictionTest) send(m *Mesh) {
 	runner := &fixtureRunner{t: p.T, mesh: m, httpClients: httpClients{}}
-	for i := range 30 * len(predictedPolicies) {
-		from := pick(random, "sleep", "curl", "sleep.other")
-		r := &predictedRequest{
-			service:      fmt.Sprint("service-", i%len(predictedPolicies)),
-			host:         pick(random, "shop.example", "admin.example", "ADMIN.example", "admin.example:80", "admin.example."),
-			path:         generatePath(random),
-			forwardedFor: pick(random, "", "", "203.0.113.7", "203.0.113.7", "198.51.100.1", "203.0.113.7,192.0.2.9"),
-			client:       m.ClientPod(from),
-			token:        pick(random, "", token),
-		}
+	for _, r := range p.requests {
 		outcome, err := runner.sendRequest(&fixtureRequest{
 			method:  http.MethodGet,
 			target:  r.service + ":80",
 			path:    r.path,
-			options: map[string]string{"from": from, "host": r.host},
+			options: map[string]string{"from": r.from, "host": r.host},
 			headers: r.headers(),
 		})
 		testutil.NoError(p, err)
 		r.id = outcome.requestID
 		r.isAllowed = outcome.values["status"] == "200"
-		if !r.isAllowed && outcome.values["body"] != "RBAC: access denied" {
+		isTokenRejected := outcome.values["header www-authenticate"] != ""
+		if !r.isAllowed && outcome.values["body"] != "RBAC: access denied" && !isTokenRejected {
 			p.Fatalf("%s: got %q, want a decision", r, outcome.values)
 		}
-		p.requests = append(p.requests, r)
 	}
 	p.logLines = map[string][]byte{}
 	log := m.accessLog

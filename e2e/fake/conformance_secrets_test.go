@@ -1,0 +1,70 @@
+package fake
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// TestConformanceOfHiddenSecret verifies that only a signed token proves an inline secret,
+// which the proxy's dump hides.
+func TestConformanceOfHiddenSecret(t *testing.T) {
+	t.Parallel()
+	manifests := func(secret string) string {
+		const target = `targetRefs: [{kind: Service, group: "", name: vault}]`
+		return fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: vault, namespace: default},
+  spec: {clusterIP: 10.97.0.1, selector: {app: none}, ports: [{name: http, port: 80}]}}
+---
+{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: login, namespace: default},
+  spec: {%s, jwtRules: [{issuer: login, audiences: [vault], fromCookies: [session],
+    jwks: '{"keys": [{"kty": "oct", "alg": "HS256", "k": %q}]}'}]}}
+---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: read, namespace: default},
+  spec: {%[1]s, rules: [{to: [{operation: {methods: [GET], paths: [/status]}}]}]}}
+`, target, base64.RawURLEncoding.EncodeToString([]byte(secret)))
+	}
+	binary := testutil.Must(proxyproc.WaypointBinary(t.Context(), t.TempDir()))
+	m := Start(t, Options{Manifests: manifests("the loaded secret")})
+	ca := prepareForConformance(t, m)
+	admin := adminAddress(t, m)
+
+	for _, c := range []struct {
+		name, secret string
+		flags        []string
+		want         conformance.RuleStatus
+		reason       string
+	}{
+		{"no request is permitted", "the loaded secret", nil, conformance.RulesNotChecked, "the dump hides the secret"},
+		{"the same secret", "the loaded secret", []string{"--path", "/status"}, conformance.RulesProved, ""},
+		{"a rotated secret", "the new secret", []string{"--path", "/status"}, conformance.RulesNotChecked, "got status 401"},
+	} {
+		args := []string{
+			"conformance", "-f", "-", "-o", "json", "--for", "Service/default/vault", "--from", "127.0.0.1", "--rate", "1000",
+			"--waypoint", *m.hboneAddr.Load(), "--admin", admin, "--ca-cert", ca, "--ca-key", ca,
+		}
+		cmd := exec.CommandContext(t.Context(), binary, append(args, c.flags...)...)
+		cmd.Stdin = strings.NewReader(baseManifests + "\n---\n" + manifests(c.secret))
+		cmd.Stderr = t.Output()
+		out, err := cmd.Output()
+		var report conformance.Report
+		testutil.NoError(t, json.Unmarshal(out, &report))
+
+		ports := report.Rules
+		if len(ports) != 1 || ports[0].Status != c.want || !strings.Contains(ports[0].Reason, c.reason) {
+			t.Errorf("%s: got %+v, want one port that is %s with the reason %q", c.name, report.Rules, c.want, c.reason)
+		}
+		if hasPassed := err == nil; hasPassed != (c.want == conformance.RulesProved) {
+			t.Errorf("%s: the command ended with %v:\n%s", c.name, err, out)
+		}
+		if strings.Contains(string(out), "eyJ") || strings.Contains(string(out), base64.RawURLEncoding.EncodeToString([]byte(c.secret))) {
+			t.Errorf("%s: the report has a token or the secret:\n%s", c.name, out)
+		}
+	}
+}
