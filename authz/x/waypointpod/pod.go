@@ -175,8 +175,10 @@ func (p Pod) Setting(name string) (string, error) {
 // Settings returns all the settings to which p itself gives a value. The value is
 // "" if the objects leave it open, as with valueFrom.
 func (p Pod) Settings() map[string]string {
+	// An empty value in the annotation overrides the ProxyConfig, but an empty variable
+	// overrides nothing.
 	all := map[string]string{}
-	for _, place := range []map[string]string{p.inConfig, p.annotated, p.env} {
+	for _, place := range []map[string]string{settingsIn(p.inConfig, p.annotated), p.env} {
 		for name, value := range place {
 			if strings.HasPrefix(value, openPrefix) {
 				all[name] = ""

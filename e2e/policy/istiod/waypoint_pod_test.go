@@ -17,6 +17,7 @@ import (
 	"istio.io/istio/pilot/pkg/config/kube/crd"
 	"istio.io/istio/pilot/pkg/config/kube/gatewaycommon"
 	"istio.io/istio/pilot/pkg/config/memory"
+	"istio.io/istio/pilot/pkg/features"
 	"istio.io/istio/pilot/pkg/model"
 	"istio.io/istio/pkg/config/mesh"
 	"istio.io/istio/pkg/config/mesh/meshwatcher"
@@ -47,8 +48,13 @@ import (
 // a waypoint. It lets istiod's deployment controller render generated Gateways, and the proxy
 // read the pods.
 func TestWaypointPodMatchesIstiod(t *testing.T) {
+	// istiod lists its classes at startup, before a test can enable ambient mode.
+	istiotest.SetForTest(t, &features.EnableAmbientWaypoints, true)
+	istiotest.SetForTest(t, &gatewaycommon.ClassInfos, gatewaycommon.GetClassInfos())
+	istiotest.SetForTest(t, &gatewaycommon.BuiltinGatewayClasses, gatewaycommon.GetBuiltinGatewayClasses())
+
 	seen := map[string]bool{}
-	for seed := range uint64(12) {
+	for seed := range uint64(30) {
 		m := generateWaypoints(rand.New(rand.NewPCG(seed, 1)))
 		sources := m.yaml()
 		fromSources := readManifests(t, sources)
@@ -118,7 +124,7 @@ func generateWaypoints(random *rand.Rand) *waypointMesh {
 	}
 	m.addProxyConfigs(rootNamespace, "root", "root-selected")
 
-	for i := range 15 {
+	for i := range 8 {
 		namespace := fmt.Sprint("shop-", i)
 		m.namespaces = append(m.namespaces, namespace)
 		m.addProxyConfigs(namespace, "namespace", "selected")
@@ -285,13 +291,16 @@ func readAsProxy(t *testing.T, pod *corev1.PodTemplateSpec) *bootstrap.Bootstrap
 			env = append(env, variable.Name+"="+variable.Value)
 		}
 	}
-	var annotations strings.Builder
-	for name, value := range pod.Annotations {
-		fmt.Fprintf(&annotations, "%s=%q\n", name, value)
-	}
 	root := t.TempDir()
-	testutil.WriteFile(t, filepath.Join(root, "etc/istio/pod/annotations"), annotations.String())
-	b, err := bootstrap.Load(bootstrap.Options{Args: []string{"proxy", "waypoint"}, Env: env, RootDir: root})
+	for file, entries := range map[string]map[string]string{"annotations": pod.Annotations, "labels": pod.Labels} {
+		var text strings.Builder
+		for name, value := range entries {
+			fmt.Fprintf(&text, "%s=%q\n", name, value)
+		}
+		testutil.WriteFile(t, filepath.Join(root, "etc/istio/pod", file), text.String())
+	}
+	args := []string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"}
+	b, err := bootstrap.Load(bootstrap.Options{Args: args, Env: env, RootDir: root})
 	testutil.NoError(t, err)
 	return b
 }
