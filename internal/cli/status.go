@@ -17,7 +17,7 @@ import (
 )
 
 func statusCommand() *cobra.Command {
-	f := &rolloutFlags{takesGateway: true}
+	f := &rolloutFlags{}
 	var output string
 	var wait time.Duration
 	var all bool

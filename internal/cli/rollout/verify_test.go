@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -229,8 +228,7 @@ func TestJudgeMove(t *testing.T) {
 			before:   newSample(tc.before),
 			start:    time.Now().Add(-10 * time.Second),
 		}
-		verdict, caused := m.judge(newSample(tc.after), waypointRef{"shop", "new"}, time.Second)
-		got := verdict.String()
+		got, caused := m.judge(newSample(tc.after), waypointRef{"shop", "new"}, time.Second)
 		if caused != nil {
 			got = "restore"
 		}
@@ -254,7 +252,7 @@ func TestRestoreSurvivesInterrupt(t *testing.T) {
 	for failing, want := range map[string]string{"nothing": "The labels were restored", "service": `run "waypoint canary 0%"`} {
 		log := filepath.Join(t.TempDir(), "calls")
 		k := recordingKubectl(t, log, failing)
-		err := m.restore(interrupted, k, errors.New("requests fail"), io.Discard)
+		err := m.restore(interrupted, k, w, &diagnosis.FailureCount{}, io.Discard)
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("with %s failing: got error %v, want %q", failing, err, want)
 		}
@@ -295,18 +293,14 @@ func TestBaselineOfFailingWaypoint(t *testing.T) {
 }
 
 func TestFirstWaypointIsNotVerified(t *testing.T) {
-	for _, c := range []struct {
-		verdict Verdict
-		want    string
-	}{
-		{Verdict{confidence: verified, observed: "it handled 7"}, "not verified: it handled 7; restart"},
-		{Verdict{confidence: partlyVerified, observed: "it handled 7"}, "not verified: it handled 7; restart"},
-		{Verdict{confidence: nothingVerified, observed: "it is idle"}, "nothing was verified: it is idle; restart"},
-		{Verdict{}, "not verified; restart"},
+	for verdict, want := range map[string]string{
+		"verified: it handled 7":           "not verified: it handled 7",
+		"partly verified: it handled 7":    "not verified: it handled 7",
+		"nothing was verified: it is idle": "nothing was verified: it is idle",
+		"":                                 "not verified",
 	} {
-		c.verdict.limit(notVerified, "restart")
-		if got := c.verdict.String(); got != c.want {
-			t.Errorf("got the verdict %q, want %q", got, c.want)
+		if got := notVerified(verdict); got != want {
+			t.Errorf("notVerified(%q) = %q, want %q", verdict, got, want)
 		}
 	}
 	for _, c := range []struct{ labeled, command, want string }{
