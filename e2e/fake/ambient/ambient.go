@@ -1,8 +1,8 @@
 // Package ambient enables istiod's ambient mode in the process that imports it.
 // It also enables dual stack and wildcard ServiceEntries for TLS, and lets
-// waypoints fetch JWKS themselves from servers in the mesh. Finally, it enables
-// authentication of plaintext xDS clients, because istiod sends client
-// certificates only to authenticated proxies.
+// waypoints fetch JWKS themselves from servers in the mesh, and istiod from a
+// test's server on loopback. Finally, it enables authentication of plaintext xDS
+// clients, because istiod sends client certificates only to authenticated proxies.
 //
 // istiod reads its feature flags from the environment during package
 // initialization, and several of them depend on PILOT_ENABLE_AMBIENT at that
@@ -22,4 +22,5 @@ import (
 // package is initialized.
 var ErrEnablingAmbientMode = errors.Join(os.Setenv("PILOT_ENABLE_AMBIENT", "true"),
 	os.Setenv("ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS", "true"), os.Setenv("ISTIO_DUAL_STACK", "true"),
-	os.Setenv("PILOT_JWT_ENABLE_REMOTE_JWKS", "hybrid"), os.Setenv("XDS_AUTH_PLAINTEXT", "true"))
+	os.Setenv("PILOT_JWT_ENABLE_REMOTE_JWKS", "hybrid"), os.Setenv("XDS_AUTH_PLAINTEXT", "true"),
+	os.Setenv("BLOCK_LOOPBACK_IN_JWKS_URIS", "false"))

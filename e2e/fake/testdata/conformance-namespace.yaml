@@ -8,7 +8,7 @@ spec:
   jwtRules:
   - {issuer: https://login.example, audiences: [shop, cart], jwksUri: $JWKS_URI, forwardOriginalToken: true}
   - issuer: https://login.example
-    jwks: '{"keys":[{"kty":"oct","alg":"HS256","k":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"}]}'
+    jwks: '{"keys":[{"kty":"EC","crv":"P-256","alg":"ES256","x":"AHxkOQI1QebSqsGFj_41sIZ_hdCHQQeMMRbi1gWi_NQ","y":"fU9CPy8HF0aOcYi7I8pCFhsbk3kCBRWNcsOqnnF1BSg"}]}'
     fromHeaders: [{name: x-token, prefix: "Token "}]
     fromCookies: [session]
     outputPayloadToHeader: x-payload
