@@ -17,7 +17,7 @@ import (
 )
 
 func statusCommand() *cobra.Command {
-	f := &rolloutFlags{}
+	f := &rolloutFlags{takesGateway: true}
 	var output string
 	var wait time.Duration
 	var all bool

@@ -85,7 +85,7 @@ func (facts *Facts) diagnoseNoRoute(f *failures.Failure) {
 	var from []failures.Object
 	for i, r := range host.Routes[:min(len(host.Routes), maxRouteRulesInDiagnosis)] {
 		mask := redact.MaskPath
-		if strings.HasPrefix(r.Match.DescribePath(), "regex ") {
+		if r.Match.Kind == route.PathRegex {
 			mask = redact.MaskPathRegex
 		}
 		f.Has = append(f.Has, failures.Clean(mask(r.Match.DescribePath())))

@@ -181,12 +181,9 @@ func (c *GlobalChange) AddTo(e *Effects, prepared bool) {
 
 // Qualify returns verdict, the result of [Snapshot.Run], with what the other
 // clusters leave open.
-func (c *GlobalChange) Qualify(verdict string) string {
-	if len(c.services) == 0 || verdict == "" {
-		return verdict
+func (c *GlobalChange) Qualify(verdict Verdict) Verdict {
+	if len(c.services) > 0 && !verdict.isZero() {
+		verdict.limit(partlyVerified, "pods and clients in other clusters were not verified")
 	}
-	if strings.HasPrefix(verdict, "verified") {
-		verdict = "partly " + verdict
-	}
-	return verdict + "; pods and clients in other clusters were not verified"
+	return verdict
 }

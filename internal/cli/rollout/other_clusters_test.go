@@ -58,7 +58,7 @@ func TestApplyToGlobalService(t *testing.T) {
 			if got := len(e.NotChecked) > 0; got != isGlobal {
 				t.Errorf("NotChecked = %q, want an entry = %v", e.NotChecked, isGlobal)
 			}
-			if got := change.Qualify("verified: all"); strings.HasPrefix(got, "partly") != isGlobal {
+			if got := change.Qualify(Verdict{confidence: verified, observed: "all"}); (got.confidence == partlyVerified) != isGlobal {
 				t.Errorf("verdict = %q, want partly verified = %v", got, isGlobal)
 			}
 			commands := mutatingCommands(steps)

@@ -228,7 +228,8 @@ func TestJudgeMove(t *testing.T) {
 			before:   newSample(tc.before),
 			start:    time.Now().Add(-10 * time.Second),
 		}
-		got, caused := m.judge(newSample(tc.after), waypointRef{"shop", "new"}, time.Second)
+		verdict, caused := m.judge(newSample(tc.after), waypointRef{"shop", "new"}, time.Second)
+		got := verdict.String()
 		if caused != nil {
 			got = "restore"
 		}
@@ -293,14 +294,18 @@ func TestBaselineOfFailingWaypoint(t *testing.T) {
 }
 
 func TestFirstWaypointIsNotVerified(t *testing.T) {
-	for verdict, want := range map[string]string{
-		"verified: it handled 7":           "not verified: it handled 7",
-		"partly verified: it handled 7":    "not verified: it handled 7",
-		"nothing was verified: it is idle": "nothing was verified: it is idle",
-		"":                                 "not verified",
+	for _, c := range []struct {
+		verdict Verdict
+		want    string
+	}{
+		{Verdict{confidence: verified, observed: "it handled 7"}, "not verified: it handled 7; restart"},
+		{Verdict{confidence: partlyVerified, observed: "it handled 7"}, "not verified: it handled 7; restart"},
+		{Verdict{confidence: nothingVerified, observed: "it is idle"}, "nothing was verified: it is idle; restart"},
+		{Verdict{}, "not verified; restart"},
 	} {
-		if got := notVerified(verdict); got != want {
-			t.Errorf("notVerified(%q) = %q, want %q", verdict, got, want)
+		c.verdict.limit(notVerified, "restart")
+		if got := c.verdict.String(); got != c.want {
+			t.Errorf("got the verdict %q, want %q", got, c.want)
 		}
 	}
 	for _, c := range []struct{ labeled, command, want string }{
