@@ -97,8 +97,8 @@ func (mt *meshTest) testAccountGuide(ctx context.Context, t *testing.T) {
 		a.run(applyCallers(find(out, "run the command again: (.*)")), 0)
 	})
 	commands := regexp.MustCompile("(?m)^waypoint .*").FindAllString(guide, -1)
-	if len(commands) != 4 {
-		t.Fatalf("the guide has the commands %q, want apply, status, canary and delete", commands)
+	if len(commands) != 5 {
+		t.Fatalf("the guide has the commands %q, want apply, status, canary, apply for GitOps and delete", commands)
 	}
 	for _, command := range commands {
 		if strings.HasPrefix(command, "waypoint delete ") {
@@ -108,7 +108,7 @@ func (mt *meshTest) testAccountGuide(ctx context.Context, t *testing.T) {
 			})
 		}
 		stage(strings.Fields(command)[1], func(a *accountTest) {
-			a.run(command, 0)
+			a.run("cd "+stateDir+"; "+command, 0) // one command writes a file
 			// A canary gets only one connection in ten.
 			for range 10 {
 				testutil.NoError(a.t, denied.check(false))

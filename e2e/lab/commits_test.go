@@ -52,8 +52,14 @@ func (mt *meshTest) testCommits(ctx context.Context, t *testing.T) {
 		"kubectl-apply": func(c *commitTest) { c.revertAfterMove("client_side") },
 		"helm3-fixes":   func(c *commitTest) { c.revertFixes("helm3") },
 		"kubectl-patch": func(c *commitTest) { c.uncommittedTarget("client_side") },
+		"by-commits":    func(c *commitTest) { c.moveByCommits("client_side", "$(on Gateway waypoint)") },
+		"reconciled":    (*commitTest).undoneByReconciler,
 	}
 	if isLongRun() {
+		for _, tool := range []string{"helm3", "helm4"} {
+			tests["gateway-commits-"+tool] = func(c *commitTest) { c.moveByCommits(tool, "$(on Gateway waypoint)") }
+			tests["service-commits-"+tool] = func(c *commitTest) { c.moveByCommits(tool, "$(on Service cart)") }
+		}
 		for _, tool := range []string{"helm4", "argo", "client_side", "server_side"} {
 			tests["fixes-"+strings.ReplaceAll(tool, "_", "-")] = func(c *commitTest) { c.revertFixes(tool) }
 		}
@@ -108,9 +114,15 @@ func (c *commitTest) commit(command string) {
 		case err != nil:
 			c.run("cat patch.yaml; mv patch.yaml "+file, 0)
 		default:
-			c.run("kubectl patch --local --type merge --patch-file patch.yaml -o yaml -f "+file+" >new.yaml; mv new.yaml "+file, 0)
+			c.mergePatchInto(file)
 		}
 	}
+}
+
+// mergePatchInto applies patch.yaml to a manifest.
+func (c *commitTest) mergePatchInto(file string) {
+	c.t.Helper()
+	c.run("kubectl patch --local --type merge --patch-file patch.yaml -o yaml -f "+file+" >new.yaml; mv new.yaml "+file, 0)
 }
 
 // expectLabels checks the waypoint, the canary and its weight on the Service cart.

@@ -19,12 +19,17 @@ var manifestAnnotationPath = []string{"metadata", "annotations", manifestAnnotat
 // has none, or one that an interrupted command has left and that no sync removes.
 func (o *kubeObject) recordedWaypoints() ([]string, bool) {
 	list, isSet := o.Metadata.Annotations[manifestAnnotation]
-	return strings.Split(list, ","), isSet && o.isOwnedByInstaller(manifestAnnotationPath)
+	endsWithSync := o.isOwnedByInstaller(manifestAnnotationPath) || o.Metadata.ManagedFields.TakesOverEdits()
+	return strings.Split(list, ","), isSet && endsWithSync
 }
 
 // withClaims prepends the steps that prepare the objects whose waypoint labels steps
 // edit, if a tool applies them server-side. The steps move traffic to or from w.
 func (sn *Snapshot) withClaims(w waypointRef, steps []KubectlStep) []KubectlStep {
+	if sn.ByCommits {
+		return steps
+	}
+
 	var targets []*kubeObject
 	edits := objectSet{}
 	for _, step := range steps {
@@ -42,8 +47,13 @@ func (sn *Snapshot) withClaims(w waypointRef, steps []KubectlStep) []KubectlStep
 	for _, o := range targets {
 		waypoints, _ := sn.manifestWaypoints(o) // only a client-side release must be read
 		record := annotateStep(o, jsonObject{manifestAnnotation: strings.Join(waypoints, ",")})
-		record.Args = append(record.Args, "--field-manager", editManager)
 		record.target = nil // the annotation is not to be committed
+		if o.Metadata.ManagedFields.TakesOverEdits() {
+			claims = append(claims, record) // the next sync removes whatever kubectl owns
+			continue
+		}
+
+		record.Args = append(record.Args, "--field-manager", editManager)
 		fields := record.patch.mergePatch
 		if sn.releaseHoldsPolicyOf(o, w) {
 			fields = mergePatch(fields, edits[o.key()])

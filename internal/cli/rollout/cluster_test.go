@@ -42,10 +42,11 @@ const noRejection = `{"configs":[{"@type":"type.googleapis.com/envoy.admin.v3.Li
 
 // A fakeCluster is a healthy namespace shop, as kubectl shows it.
 type fakeCluster struct {
-	objects    []string // additional ones
-	edits      []string // pairs of old and new text in any output
-	cartLabels string   // of the Service; see withLabels
-	forbidden  []string // calls that are denied
+	objects    []string          // additional ones
+	edits      []string          // pairs of old and new text in any output
+	cartLabels string            // of the Service; see withLabels
+	forbidden  []string          // calls that are denied
+	outputs    map[string]string // of further calls
 	// top holds further members of the replica's /top. Each # in it is the number of
 	// the call.
 	top string
@@ -81,6 +82,7 @@ func (c *fakeCluster) kubectl(t *testing.T) (_ kubectl.Command, log string) {
 	for call, output := range maps.Clone(outputs) {
 		outputs[call] = strings.NewReplacer(c.edits...).Replace(output)
 	}
+	maps.Copy(outputs, c.outputs)
 	for _, call := range c.forbidden {
 		delete(outputs, call)
 	}

@@ -191,7 +191,7 @@ var (
 	admitFixPattern  = regexp.MustCompile(`^add the principal (\S+) beside (\S+) in the manifest of AuthorizationPolicy (\S+),`)
 	pinFixPattern    = regexp.MustCompile(
 		`^in the same deployment, give (the pods of )?(\w+) (\S+) the label (\S+)=([^ ,]+)(?: and the annotation (\S+)=("\d+"))?,`)
-	forceFixPattern = regexp.MustCompile(`^if nothing else is unsafe, pass --force`)
+	forceFixPattern = regexp.MustCompile(`^move \w+ \S+ by commits`)
 )
 
 // planWithFixes deploys the fixes of a command until it may run.

@@ -27,6 +27,8 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 	}
 	g := sn.findGateway(waypoint)
 	switch {
+	case g == nil && len(steps) == 0 && sn.ByCommits: // the last commit has removed it
+		return nil, []string{sn.notFoundError(waypoint).Error()}, nil
 	case g == nil && len(steps) == 0:
 		return nil, nil, sn.notFoundError(waypoint)
 	case g == nil:

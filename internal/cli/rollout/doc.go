@@ -21,7 +21,11 @@
 //     would open access (next_sync.go), even an earlier one (uncommitted_edits.go).
 //     A fix for an object that a tool deploys edits its manifest (manifest_edits.go).
 //  4. Run and verify. [Snapshot.Run] runs the steps and watches the new waypoint. It
-//     restores the labels if requests fail because of the move (verify.go).
+//     restores the labels if requests fail because of the move (verify.go), and stops
+//     if a reconciler undoes an edit (undone_edits.go).
+//
+// For a repository, [Snapshot.NextCommit] takes the place of the last two stages. It makes
+// the same comparison, and cuts the steps into commits wherever they wait (next_commit.go).
 //
 // A [Switch] changes only a waypoint's image, so it has no decisions to compare.
 // [Switch.Run] samples the old pods, edits the Gateway, and samples the new pods. It

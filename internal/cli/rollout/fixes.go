@@ -96,6 +96,7 @@ func (c *comparison) addIdentityFix(n *Snapshot, d istio.Object, from, to string
 		addOnce(&c.Fixes, "the pods of %s must treat the principal %s like %s, but that %s", d, to, from, risk)
 		return
 	}
+	c.admissions = append(c.admissions, patches...)
 	for _, patch := range patches {
 		if patch.target.knownManager() == "" {
 			addOnce(&c.Fixes, "%s", patch.ShellCommand(c.kubectl))

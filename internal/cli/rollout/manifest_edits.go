@@ -132,5 +132,5 @@ func (sn *Snapshot) labelsToCommit(w waypointRef) string {
 	if len(clauses) == 0 {
 		return ""
 	}
-	return "Commit the move in the same deployment, so that a revert also moves the traffic back: " + strings.Join(clauses, "; ") + "."
+	return "Commit the move in a later deployment, so that a revert also moves the traffic back: " + strings.Join(clauses, "; ") + "."
 }

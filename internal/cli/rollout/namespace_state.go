@@ -22,6 +22,9 @@ type Snapshot struct {
 	// PodWaitTimeout limits each wait for a waypoint's pods. Zero means
 	// DefaultTimeout.
 	PodWaitTimeout time.Duration
+	// ByCommits is true if plans are meant for [Snapshot.NextCommit] rather than for
+	// kubectl. They then need not survive a deployment of the present manifests.
+	ByCommits bool
 
 	// entries are the ServiceEntries and WorkloadEntries, which can use a
 	// waypoint as Services do.

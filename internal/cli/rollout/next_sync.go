@@ -38,8 +38,7 @@ func (c *comparison) addSyncLosses(steps []KubectlStep) {
 			addOnce(&c.Unsafe, "%s is managed by %s, whose next sync would set %s=%s again and so bypass policies of waypoint %s",
 				describeObject(o), o.manager(), useWaypointLabel, o.Metadata.Labels[useWaypointLabel], c.waypoint)
 			// Removing the label from the manifest first could leave o without a waypoint.
-			addOnce(&c.Fixes, "if nothing else is unsafe, pass --force, and commit the printed change to %s before the next sync",
-				describeObject(o))
+			addOnce(&c.Fixes, `move %s by commits, which "-o yaml" prints`, describeObject(o))
 		}
 	}
 }
@@ -67,7 +66,7 @@ func (c *comparison) addUncommittedEdits() {
 // retargetsPolicy reports whether s edits the targets of a policy or an extension
 // that can affect responses.
 func (s *KubectlStep) retargetsPolicy() bool {
-	return lookupPath(s.patch.mergePatch, "spec", "targetRefs") != nil && s.target.Kind != "Telemetry"
+	return s.editsTargets() && s.target.Kind != "Telemetry"
 }
 
 // needsNewTrafficType reports whether the plan gives the Gateway g another traffic
@@ -107,12 +106,12 @@ func (c *comparison) addRestoredLabels(steps []KubectlStep) {
 			}
 			addOnce(&c.Fixes, "%s", fix)
 		}
-		if !slices.Contains(inManifest, c.waypoint.String()) {
+		if c.cluster.ByCommits || !slices.Contains(inManifest, c.waypoint.String()) {
 			continue
 		}
 		addOnce(&c.Unsafe, "%s is managed by %s, whose next sync would set a label that names the deleted waypoint %s",
 			describeObject(&o), o.manager(), c.waypoint)
-		edit := "--force --dry-run prints the edit"
+		edit := `"-o yaml" prints the commits`
 		editsObject := func(s KubectlStep) bool { return s.target != nil && s.target.key() == o.key() }
 		if !slices.ContainsFunc(steps, editsObject) {
 			edit = "as in the cluster, it needs " + c.cluster.describeWaypointLabels(&o)
@@ -163,11 +162,12 @@ func (sn *Snapshot) describeWaypointLabels(o *kubeObject) string {
 			labels = append(labels, name+"="+current[name])
 		}
 	}
+	text := cmp.Or(strings.Join(labels, " and "), "no waypoint label")
 	for _, g := range sn.gateways {
 		isNamed := current[useWaypointLabel] == g.Metadata.Name || current[canaryLabel] == g.Metadata.Name
 		if isNamed && g.manager() == "" {
-			labels = append(labels, "a manifest for "+describeObject(&g))
+			text += ", once an earlier deployment has added a manifest for " + describeObject(&g)
 		}
 	}
-	return cmp.Or(strings.Join(labels, " and "), "no waypoint label")
+	return text
 }

@@ -297,9 +297,21 @@ type commandPlan struct {
 
 // plan plans "apply|canary GATEWAY ACCOUNT PERCENT [FOR [IMAGE]]", "switch GATEWAY
 // IMAGE" or "delete|revert GATEWAY". For apply, "-" leaves out a flag.
-func (r *repository) plan(command string) (p commandPlan) {
-	args := append(strings.Fields(command), "", "", "", "")
+func (r *repository) plan(command string) commandPlan {
 	sn := (&scenario{t: r.t, objects: r.live, release: r.deployed, version: "1.31.0"}).snapshot("shop")
+	p := planIn(sn, command)
+	if p.err != nil {
+		return p
+	}
+	p.Effects = sn.Effects(sn.kubectl, strings.Fields(command)[1], p.steps)
+	p.toCommit = slices.DeleteFunc(ManifestChanges(p.steps), func(c ManifestChange) bool { return c.ManagedBy == "" })
+	p.toCommit = append(p.toCommit, sn.GatewaysToCommit(p.steps, p.toCommit)...)
+	return p
+}
+
+// planIn returns only the steps and the notes of a command of [repository.plan].
+func planIn(sn *Snapshot, command string) (p commandPlan) {
+	args := append(strings.Fields(command), "", "", "", "")
 	o := DedicatedWaypointOptions{
 		WaypointName:   args[1],
 		ServiceAccount: args[2],
@@ -321,12 +333,6 @@ func (r *repository) plan(command string) (p commandPlan) {
 	default:
 		p.steps, p.notes, p.err = DeleteSteps(sn, o.WaypointName)
 	}
-	if p.err != nil {
-		return p
-	}
-	p.Effects = sn.Effects(sn.kubectl, o.WaypointName, p.steps)
-	p.toCommit = slices.DeleteFunc(ManifestChanges(p.steps), func(c ManifestChange) bool { return c.ManagedBy == "" })
-	p.toCommit = append(p.toCommit, sn.GatewaysToCommit(p.steps, p.toCommit)...)
 	return p
 }
 

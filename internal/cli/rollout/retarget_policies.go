@@ -57,6 +57,9 @@ func (sn *Snapshot) retargetPolicies(
 			spec["targetRef"] = nil // targetRef and targetRefs are exclusive
 		}
 		steps = append(steps, patchStep(&p, jsonObject{"spec": spec}))
+		if sn.ByCommits {
+			continue
+		}
 		notes = append(notes,
 			fmt.Sprintf("%s %s is patched to also target Gateway %s: add this targetRef to its manifest, or the next kubectl apply will remove it",
 				p.Kind, p.Metadata.Name, newWaypoint.name))

@@ -13,7 +13,8 @@ import (
 // An uncommittedEdit is the mention of a waypoint that a manifest lacks.
 type uncommittedEdit struct {
 	manifestEdit
-	risk string
+	field string // of the spec
+	risk  string
 }
 
 // An unreadManifest is the manifest of an edited policy that could not be read.
@@ -41,7 +42,7 @@ func (sn *Snapshot) findUncommittedEdits(
 			unknown = append(unknown, unreadManifest{fmt.Sprintf("whether the manifest of %s names waypoint %s", name, w), err})
 		} else if finding != "" {
 			risk := fmt.Sprintf("%s %s, and it is managed by %s, whose next sync would undo that", name, finding, o.manager())
-			edits = append(edits, uncommittedEdit{m.edit, risk})
+			edits = append(edits, uncommittedEdit{m.edit, m.field, risk})
 		}
 	}
 	return edits, unknown

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -253,7 +254,7 @@ func TestRestoreSurvivesInterrupt(t *testing.T) {
 	for failing, want := range map[string]string{"nothing": "The labels were restored", "service": `run "waypoint canary 0%"`} {
 		log := filepath.Join(t.TempDir(), "calls")
 		k := recordingKubectl(t, log, failing)
-		err := m.restore(interrupted, k, w, &diagnosis.FailureCount{}, io.Discard)
+		err := m.restore(interrupted, k, errors.New("requests fail"), io.Discard)
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("with %s failing: got error %v, want %q", failing, err, want)
 		}

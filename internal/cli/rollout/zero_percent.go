@@ -48,7 +48,7 @@ func (p *planner) recordZeroPercent() {
 	}
 	accounts := sn.accountsAtZero(p.waypoint)
 	isZero := p.options.TrafficPercent == 0
-	if service == nil || isZero == slices.Contains(accounts, account) {
+	if sn.ByCommits || service == nil || isZero == slices.Contains(accounts, account) {
 		return
 	}
 	if isZero {

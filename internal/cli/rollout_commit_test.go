@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+)
+
+// applyWithYAML runs apply in a cluster that answers only reads. Its Gateway is deployed,
+// but has no pod.
+func applyWithYAML(t *testing.T, flags string) (stdout, stderr string, err error) {
+	const objects = `{"items":[
+{"kind":"Pod","apiVersion":"v1","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"}},"spec":{"serviceAccountName":"cart"}},
+{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop"},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]}},
+{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"cart-waypoint","namespace":"shop",
+	"labels":{"istio.io/waypoint-for":"service","kustomize.toolkit.fluxcd.io/name":"shop"},
+	"annotations":{"gowaypoint.io/service-accounts":"cart","sidecar.istio.io/proxyImage":"a/old"}},
+	"spec":{"gatewayClassName":"istio-waypoint","listeners":[{"name":"mesh","port":15008,"protocol":"HBONE"}]}}]}`
+	k := kubectltest.Script(t, `case "$*" in
+"get -o json pods,services,"*) echo '`+objects+`' ;;
+get*" namespace shop") echo '{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop"}}' ;;
+get*) echo '{"items":[]}' ;;
+*) exit 1 ;;
+esac`)
+
+	var out, log bytes.Buffer
+	root := newRootCommand()
+	root.SetOut(&out)
+	root.SetErr(&log)
+	root.SetArgs(strings.Fields("apply -n shop -o yaml --timeout 1ms --kubectl " + strings.Join(k, ",") + " " + flags))
+	err = root.ExecuteContext(t.Context())
+	return out.String(), log.String(), err
+}
+
+func TestYAMLOutputAlwaysHasGateway(t *testing.T) {
+	for _, c := range []struct{ flags, image, wantErr string }{
+		{"--service-account cart --image a/new", "a/new", ""},
+		{"--service-account cart", "a/old", "is not ready"},
+		{"--service-account crat --name cart-waypoint --image a/new", "a/old", "no pod in namespace shop"},
+		{"--service-account cart --image a/new --yes", "a/old", "--yes cannot be combined"},
+	} {
+		stdout, stderr, err := applyWithYAML(t, c.flags)
+		if (err != nil) != (c.wantErr != "") || (err != nil && !strings.Contains(err.Error(), c.wantErr)) {
+			t.Errorf("%s: got error %v, want %q\n%s", c.flags, err, c.wantErr, stderr)
+		}
+		if !strings.HasPrefix(stdout, "apiVersion: gateway.") || !strings.Contains(stdout, "proxyImage: "+c.image+"\n") {
+			t.Errorf("%s printed:\n%s\nwant a Gateway with the image %s", c.flags, stdout, c.image)
+		}
+		if strings.Contains(stderr, "istio.io/use-waypoint: cart-waypoint") {
+			t.Errorf("%s advises the label of a waypoint that is not ready:\n%s", c.flags, stderr)
+		}
+	}
+}
