@@ -67,8 +67,9 @@ func (sn *Snapshot) NextCommit(waypoint string, steps []KubectlStep) *Commit {
 
 	labels := c.uncommittedLabels(steps)
 	stages, lastWaits := sn.splitIntoStages(w, steps)
+	restart := sn.takeRestart(w, stages)
 	commit.Effects = c.Effects
-	commit.Left = len(stages) + countTrue(needsPreparation, len(labels) > 0, isDeleted)
+	commit.Left = len(stages) + countTrue(needsPreparation, len(labels) > 0, restart.isPending(), isDeleted)
 
 	// A deleted Gateway must lose its protection in an earlier commit than its manifest.
 	// The last commit of the labels can do that.
@@ -90,8 +91,15 @@ func (sn *Snapshot) NextCommit(waypoint string, steps []KubectlStep) *Commit {
 	case len(labels) > 0:
 		commit.Purpose = []string{"It records the waypoint labels that were changed only in the cluster."}
 		commit.Edits = labels
+	case restart.isPending() && restart.stage == 0:
+		commit.waits = stages[0].waits
+		commit.Purpose = []string{"It restarts waypoint " + w.String() + ", and moves no traffic."}
+		commit.setGateway(sn.findGateway(waypoint).withRestartRecord(restart.services))
 	case len(stages) > 0:
 		commit.setStage(sn, w, steps, &stages[0])
+		if restart.isPending() && restart.isRecorded {
+			commit.setGateway(sn.findGateway(waypoint).withRestartRecord(nil))
+		}
 		if allowsPruning && len(stages) == 1 {
 			commit.allowPruning(gateway)
 		}

@@ -281,3 +281,23 @@ func TestPruningKeepsOtherOptions(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestCommitRestartsWaypointForBackendThatStays(t *testing.T) {
+	c := newCommitCase(t, flux, "namespace", getAtService)
+	c.write(flux, `patch HTTPRoute shop/cart {spec: {parentRefs: [{group: "", kind: Service, name: cart}],
+		rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
+	c.sync()
+
+	// The record of the first move must not stand in for the restart of the second.
+	for range 2 {
+		commits := c.followCommits("apply own cart 100", "1.31.0")
+		restart := commits[len(commits)-3]
+		if !restart.ChangesGateway || len(restart.Edits) > 0 || !strings.Contains(restart.Gateway, restartedAnnotation+": cart") {
+			t.Errorf("the commit before the move is no restart:\n%s", formatCommit(restart))
+		}
+		if move := commits[len(commits)-2]; len(move.Commands) > 0 || move.waits[0].RepeatUntil == nil {
+			t.Errorf("the move needs the commands %q and first waits for %q, want only a wait for the restart", move.Commands, move.waits[0].Args)
+		}
+		c.followCommits("canary own cart 0", "1.31.0")
+	}
+}
