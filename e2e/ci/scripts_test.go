@@ -134,7 +134,7 @@ func TestFuzzingContinuesAfterAFailure(t *testing.T) {
 
 func TestLongChecksResume(t *testing.T) {
 	r := newRepository(t)
-	const parts = 20
+	const parts = 21
 	for _, c := range []struct {
 		name, command string
 		code, calls   int

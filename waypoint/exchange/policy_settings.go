@@ -15,13 +15,6 @@ import (
 // while requests are running, because the aliases of a trust domain can change.
 func (px *Proxy) SetTrustedGateways(ids compiled.IdentityPatterns) { px.gateways.Store(&ids) }
 
-func (px *Proxy) trustedGateways() compiled.IdentityPatterns {
-	if ids := px.gateways.Load(); ids != nil {
-		return *ids
-	}
-	return nil
-}
-
 // isFromGateway reports whether the peer is a gateway: one that the user has listed or,
 // without a list, one of Istio's.
 func (e *exchange) isFromGateway() bool {
@@ -65,9 +58,6 @@ func (e *exchange) removeUntrustedHeaders(names header.IDSet) {
 // A host does not show the namespace of a ServiceEntry, and a ServiceEntry can imitate the
 // host of a Service. The cluster with the chain's name has the real names.
 func (px *Proxy) keepsEscapedSlashes(chain *compiled.Chain) bool {
-	if len(px.KeepEscapedSlashes) == 0 {
-		return false
-	}
 	c := px.Clusters.Get(chain.Name)
 	if c == nil {
 		return false
