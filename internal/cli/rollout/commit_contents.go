@@ -162,7 +162,8 @@ func (c *comparison) uncommittedLabels(steps []KubectlStep) (changes []ManifestC
 // and annotations of o. mustDiffer is true if the two are known to differ.
 func (sn *Snapshot) editedLabels(o *kubeObject, mustDiffer bool) jsonObject {
 	path := []string{"metadata"}
-	if i := slices.IndexFunc(podTemplatePaths, func(p []string) bool { return objectAt(o.decode(), p...) != nil }); i >= 0 {
+	hasTemplate := func(at []string) bool { return objectAt(o.decode(), at...) != nil }
+	if i := slices.IndexFunc(podTemplatePaths, hasTemplate); i >= 0 {
 		path = podTemplatePaths[i]
 	}
 	fieldsOf := func(object jsonObject) jsonObject {

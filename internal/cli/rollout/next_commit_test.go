@@ -140,7 +140,12 @@ func TestCommitsOfMoveAndDeletion(t *testing.T) {
 // TestCommitsAreSafeInTheirOrder moves a Service and moves it back with each tool.
 func TestCommitsAreSafeInTheirOrder(t *testing.T) {
 	t.Parallel()
-	layouts := [][]string{{getAtGateway}, {getAtService}, {getAtService, cartAdmitsWaypoint}, {getAtGateway, cartAdmitsWaypoint}}
+	layouts := [][]string{
+		{getAtGateway},
+		{getAtService},
+		{getAtService, cartAdmitsWaypoint},
+		{getAtGateway, cartAdmitsWaypoint},
+	}
 	flows := [][]string{
 		{"apply own cart 100", "delete own"},
 		{"apply own cart 10", "canary own cart 50", "canary own cart 100", "canary own cart 0", "delete own"},
