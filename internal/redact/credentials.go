@@ -90,14 +90,14 @@ func containsAny(text string, words ...string) bool {
 	return false
 }
 
-// MaskCredentials returns a path or URL with a [Placeholder] for each JWT, and for
-// the value of each parameter that is named like a credential or is in tokenParams.
+// MaskCredentials returns a path or URL with a [Placeholder] for what [MaskValue] masks,
+// and for the value of each parameter that is named like a credential or is in tokenParams.
 // It keeps a path segment such as region_key=eu, because policies test it, and no
 // placeholder in the path hides a separator; see [ReplaceText].
 //
 // It does not allocate if there is no credential and the parameters are in plain lowercase.
 func MaskCredentials(target string, tokenParams ...string) string {
-	return MaskJWTs(maskEncodedQuery(maskParameters(target, tokenParams, true), tokenParams))
+	return maskForms(maskEncodedQuery(maskParameters(target, tokenParams, true), tokenParams))
 }
 
 // maskParameters masks the values of the parameters that hold credentials. If
@@ -314,8 +314,7 @@ func before(s, terminators string) string {
 // JWTPrefix starts every JWT. It is the base64 encoding of `{"` and a letter.
 const JWTPrefix = "eyJ"
 
-// MaskJWTs returns text with a [Placeholder] for each JWT. Use it for a value that is
-// otherwise kept, such as a request ID.
+// MaskJWTs returns text with a [Placeholder] for each JWT. Most callers need [MaskValue].
 func MaskJWTs(text string) string {
 	var masked strings.Builder
 	for {

@@ -94,7 +94,7 @@ var separatorBytes = func() (t [256]bool) {
 // RemoveHeader removes the words of a header's value, unless the header is
 // harmless. name must be in lowercase.
 func (m *Message) RemoveHeader(name, value string) {
-	if IsHarmlessHeader(name) && MaskJWTs(value) == value {
+	if IsHarmlessHeader(name) && MaskValue(value) == value {
 		return
 	}
 	if header := [2]string{name, value}; len(value) >= longValueBytes {

@@ -11,8 +11,8 @@ import "strings"
 const Placeholder = "(redacted)"
 
 // IsHarmlessHeader reports whether the named header is exempt from the rule,
-// because its value never grants access. A client may still put a JWT there, so
-// pass the value through [MaskJWTs].
+// because its value never grants access. A client may still put a token there, so
+// pass the value through [MaskValue].
 func IsHarmlessHeader(name string) bool {
 	switch strings.ToLower(name) {
 	case ":method", ":scheme", ":authority", "host", "x-forwarded-proto", "x-request-id",
@@ -22,9 +22,10 @@ func IsHarmlessHeader(name string) bool {
 	return false
 }
 
-// Host returns authority without a user name and password.
+// Host returns authority without a user name and password, and with a
+// [Placeholder] for a JWT.
 func Host(authority string) string {
-	return authority[strings.LastIndexByte(authority, '@')+1:]
+	return MaskValue(authority[strings.LastIndexByte(authority, '@')+1:])
 }
 
 // Path returns path without its query and fragment, and without the parameters

@@ -246,6 +246,8 @@ func describeValues(key string, values []string) string {
 			shown[i] = redact.Host(v)
 		case isHeader && !redact.IsHarmlessHeader(header), strings.HasPrefix(key, "experimental."):
 			shown[i] = redact.Placeholder
+		default:
+			shown[i] = redact.MaskValue(v)
 		}
 	}
 	return "[" + strings.Join(shown, ", ") + "]"

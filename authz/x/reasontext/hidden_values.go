@@ -54,17 +54,17 @@ func describeWithoutValues(r *authz.Reason, matched bool) string {
 	return AttributeName(r.Attribute) + " " + state
 }
 
-// maskValues returns the description text of an attribute, without JWTs and without
+// maskValues returns the description text of an attribute, without tokens and without
 // the secret parts of a path or a host.
 func maskValues(attribute, text string) string {
-	text = redact.MaskJWTs(text)
 	mask := redact.MaskPath
 	if AttributeName(attribute) == "host" {
 		mask = redact.Host
 	} else if attribute != "path" {
-		return text
+		return redact.MaskValue(text)
 	}
-	if !strings.ContainsAny(text, ";?#%@=") {
+	text = redact.MaskJWTs(text)
+	if !strings.ContainsAny(text, ";?#%@=+ ") {
 		return text
 	}
 	return notation.MatcherPattern().ReplaceAllStringFunc(text, func(part string) string {

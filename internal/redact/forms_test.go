@@ -1,0 +1,56 @@
+package redact
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestPathsHideCredentialForms(t *testing.T) {
+	for path, want := range map[string]string{
+		"/a/Bearer%20s3cret/b":                     "/a/Bearer%20(redacted)/b",
+		"/a/bearer s3cret":                         "/a/bearer (redacted)",
+		"/a/h%3DBEARER+s3cret%2Fmore":              "/a/h%3DBEARER+(redacted)%2F(redacted)",
+		"/a/Bearer%2520s3cret":                     "/a/Bearer%2520(redacted)",
+		"/a/Basic%20dXNlcjpwYXNz":                  "/a/Basic%20(redacted)",
+		"/get/https://ann:s3cret@db/x":             "/get/https://(redacted)@db/x",
+		"/get/https:/ann:s3@cret@db/x":             "/get/https:/(redacted)@db/x",
+		"/get/https://ann:s3%2Fcret@db":            "/get/https://(redacted)%2F(redacted)@db",
+		"/get/https%3A%2F%2Fann%3As3cret%40db%2Fx": "/get/https%3A%2F%2F(redacted)%40db%2Fx",
+	} {
+		for _, mask := range []func(string) string{Path, MaskPath, func(s string) string { return MaskCredentials(s) }} {
+			if got := mask(path); got != want || mask(got) != want {
+				t.Errorf("%s becomes %s and then %s, want %s", path, got, mask(got), want)
+			}
+		}
+	}
+}
+
+func TestOrdinaryPathsHaveNoCredentialForms(t *testing.T) {
+	for _, path := range []string{
+		"/plans/Basic%20Plan", "/pallbearer%20jobs", "/bearer/7", "/v2/app:1@sha256:00", "/users/mailto:ann@example.com",
+		"/get/https://example.com/@ann", "/get/https%3A%2F%2Fexample.com%2F%40ann", "/go?to=https://example.com&by=ann@example.com",
+	} {
+		if got := MaskCredentials(path); got != path {
+			t.Errorf("MaskCredentials(%q) = %q, want it unchanged", path, got)
+		}
+	}
+}
+
+func TestMaskValue(t *testing.T) {
+	jwt := JWTPrefix + strings.Repeat("a", 10) + ".b.c"
+	for value, want := range map[string]string{
+		"Bearer s3/cret==":       "Bearer (redacted)/(redacted)",
+		"Basic dXNlcjpwYXNz":     "Basic (redacted)",
+		"postgres://ann:pw@db/x": "postgres://(redacted)@db/x",
+		jwt + ":80":              "(redacted):80",
+		"Bearer *":               "Bearer *",
+		"basic plan":             "basic plan",
+	} {
+		if got := MaskValue(value); got != want {
+			t.Errorf("MaskValue(%q) = %q, want %q", value, got, want)
+		}
+	}
+	if got := Host("ann:pw@" + jwt); got != Placeholder {
+		t.Errorf("Host() = %q, want %q", got, Placeholder)
+	}
+}
