@@ -337,6 +337,15 @@ func TestLoadParsesTrustedGateways(t *testing.T) {
 	}
 }
 
+// "waypoint authz explain" predicts the proxy from the node in its config dump.
+func TestNodeHasPolicySettingsOfEnvironment(t *testing.T) {
+	const name = "GOWAYPOINT_KEEP_ESCAPED_SLASHES"
+	config := loadWithEnv(t, name+"=shop/cart").Node.GetMetadata().GetFields()["PROXY_CONFIG"].GetStructValue()
+	if got := config.GetFields()["proxyMetadata"].GetStructValue().AsMap()[name]; got != "shop/cart" {
+		t.Errorf("the node's %s is %v, want shop/cart", name, got)
+	}
+}
+
 // TestWasmFetchSettings verifies how the environment variables for downloading
 // Wasm modules are parsed. An invalid entry in BLOCKED_CIDRS_IN_WASM_FETCH must
 // be reported, and the valid entries must still apply.

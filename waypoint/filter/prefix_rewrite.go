@@ -20,14 +20,18 @@ func (x *Exchange) SetForwardedRoute(r PrefixRewriter) {
 // PrefixRewrite returns the result of [PrefixRewriter] for the request's route and path.
 // It routes the request if it has not been routed yet.
 func (x *Exchange) PrefixRewrite() authz.PrefixRewrite {
-	var route any
-	if x.Callbacks != nil {
-		route, _ = x.Route()
-	} else {
-		route = x.PrivateData(forwardedRouteKey{})
-	}
-	if r, ok := route.(PrefixRewriter); ok {
+	if r, ok := x.RouteForPolicies().(PrefixRewriter); ok {
 		return r.PrefixRewrite(x.Request.Path)
 	}
 	return authz.PrefixRewrite{}
+}
+
+// RouteForPolicies returns the route whose rewrite policies must consider, or nil. Unlike
+// Route, it also works for an open request that is evaluated again.
+func (x *Exchange) RouteForPolicies() any {
+	if x.Callbacks == nil {
+		return x.PrivateData(forwardedRouteKey{})
+	}
+	route, _ := x.Route()
+	return route
 }

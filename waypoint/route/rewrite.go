@@ -145,6 +145,13 @@ func (r *Route) PrefixRewrite(path string) authz.PrefixRewrite {
 	return authz.PrefixRewrite{}
 }
 
+// MatchesByPathAlone reports whether r has no condition on headers or the query, and
+// compares the path literally.
+func (r *Route) MatchesByPathAlone() bool {
+	m := &r.Match
+	return m.Kind != PathRegex && !m.IgnoreCase && len(m.Headers) == 0 && len(m.Query) == 0
+}
+
 // applyPathRewrite returns path after a prefix_rewrite or regex_rewrite. It
 // returns false if no rewrite applies or, as in Envoy, if the result is empty.
 func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (string, bool) {

@@ -23,7 +23,7 @@ const (
 // withClientRole returns q with the field FromGateway, and whether the input shows its value.
 // That is not needed unless q is forwarded.
 func (e *Evaluator) withClientRole(o Options, q query.Query) (_ query.Query, isKnown bool) {
-	if !q.IsForwarded() {
+	if !q.IsForwarded() || q.NotGateway {
 		return q, true
 	}
 	role := e.roleOf(o, q.ClientIdentity)

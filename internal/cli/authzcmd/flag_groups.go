@@ -31,7 +31,7 @@ func FlagGroups(c *cobra.Command) []FlagGroup {
 	var groups []FlagGroup
 	listed := map[string]bool{}
 	for _, group := range []struct{ title, names string }{
-		{"Request flags", "for source method path host port header jwt tcp scheme source-ip remote-ip destination-ip sni metadata"},
+		{"Request flags", "for source method path host port header jwt tcp scheme source-ip remote-ip not-gateway destination-ip sni metadata"},
 		{"Input flags", "filename namespace variant exclude include chain cluster context kubeconfig kubectl"},
 		{"Flags for what the input does not show", "waypoint pods disregard trust-domain path-normalization istio"},
 		{"Other flags", ""},

@@ -1,17 +1,14 @@
 package rbac
 
 import (
-	"cmp"
 	"encoding/json"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/redact"
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -96,107 +93,82 @@ func (t *policyDecisionTable) explainArgs(a *requestAttributes) string {
 	if denial.Allowed || exceedsLimit || request.Peer != nil {
 		return ""
 	}
-	isDeniedAlike := func(variant authz.Request) bool {
-		d := t.policySet.Decide(&variant)
-		return !d.Allowed && d.Policy == denial.Policy
+	if reading := denial.Reading; reading != nil && reading.Cause == authz.CauseRewrite && !a.isRewriteInDump() {
+		return ""
 	}
-	// The arguments describe the denied reading itself, so that they reproduce the denial
-	// whichever proxy and routes the command's input shows.
-	request.CheckReadings = false
-	request.CheckCallerAddress = false
-	if reading := denial.Reading; reading != nil {
-		if reading.Cause == authz.CauseCallerAddress {
-			request.RemoteIP = reading.CallerIP
-		}
-		request.Path = cmp.Or(reading.Path, request.Path)
-		request.Authority = cmp.Or(reading.Host, request.Authority)
-		if reading.Path != "" && !isDeniedAfterNormalization(request, isDeniedAlike) {
-			return ""
-		}
-		if !isDeniedAlike(request) { // no path stands for an unknown one
-			return ""
-		}
-	}
-	remoteIP, ok := remoteIPArg(request, isDeniedAlike)
+
+	// The arguments describe the request as it was sent, and not the reading that was
+	// denied, so that they stay right after an edit. The command finds the readings
+	// itself, because a config dump names the proxy and its settings.
 	q := query.Query{
 		IsTCPConnection: !request.HTTP,
 		Port:            request.Destination.Port(),
 		DestinationIP:   request.Destination.Addr(),
 		SourceIP:        request.SourceIP,
-		RemoteIP:        remoteIP,
 		ServerName:      keptValue(request.ServerName),
+	}
+	if request.RemoteIP != request.SourceIP {
+		q.RemoteIP = request.RemoteIP
+		q.NotGateway = request.CheckCallerAddress
 	}
 	q.ClientIdentity, _ = a.FilterState(filter.PeerPrincipalKey)
 	if request.HTTP {
 		q.Method = keptValue(request.Method)
 		q.Host = hostArg(request.Authority)
-		q.Path = pathArg(request, isDeniedAlike)
+		q.Path = t.pathArg(request, &denial)
 		q.Headers = reads.headerArgs()
 		if request.Scheme != "http" {
 			q.Scheme = keptValue(request.Scheme)
 		}
 	}
-	if !ok || reads.hasNoFlag {
+	if reads.hasNoFlag {
 		return ""
 	}
 	return q.ShellArgs() + t.metadataArgs(reads.metadata)
 }
 
-// isDeniedAfterNormalization reports whether r stays denied when the command
-// normalizes its path, which changes a reading such as /admin/../cart.
-func isDeniedAfterNormalization(r authz.Request, isDeniedAlike func(authz.Request) bool) bool {
-	path := r.Path
-	for _, options := range [...]pathnorm.Options{pathnorm.Base, pathnorm.DecodeAndMergeSlashes} {
-		var ok bool
-		if r.Path, _, ok = pathnorm.Normalize(path, options); !ok || !isDeniedAlike(r) {
-			return false
-		}
-	}
-	return true
+// isRewriteInDump reports whether the command can find the route of the request a in a
+// config dump. It evaluates only a route's prefix or exact path.
+func (a *requestAttributes) isRewriteInDump() bool {
+	route, ok := a.exchange.RouteForPolicies().(interface{ MatchesByPathAlone() bool })
+	return !ok || route.MatchesByPathAlone()
 }
 
+// keptValue returns value without credentials, or a placeholder if it is too long.
 func keptValue(value string) string {
 	if len(value) > maxExplainValueBytes {
 		return redact.Placeholder
 	}
-	return value
+	return redact.MaskValue(value)
 }
 
 func hostArg(authority string) string {
-	if host := redact.Host(authority); host != authority {
+	if _, host, hasUser := strings.CutLast(authority, "@"); hasUser {
 		return redact.Placeholder + "@" + keptValue(host)
 	}
 	return keptValue(authority)
 }
 
-// remoteIPArg returns the address for --remote-ip, which is not valid if the flag
-// is not needed. The command's second remote address is always the source's. It
-// returns false if neither of r's addresses is denied beside that one.
-func remoteIPArg(r authz.Request, isDeniedAlike func(authz.Request) bool) (netip.Addr, bool) {
-	for _, address := range [...]netip.Addr{r.RemoteIP, r.AlsoRemoteIP} {
-		r.RemoteIP = address
-		r.AlsoRemoteIP = r.SourceIP
-		switch {
-		case !isDeniedAlike(r):
-		case address == r.SourceIP:
-			return netip.Addr{}, true
-		case address.IsValid():
-			return address, true
-		}
-	}
-	return netip.Addr{}, false
-}
-
 // pathArg returns r's path without its query and with empty parameters, as in
-// "/cart;". If their values decided, it has placeholders for them.
-func pathArg(r authz.Request, isDeniedAlike func(authz.Request) bool) string {
+// "/cart;". If their values decided the denial, it has placeholders for them.
+func (t *policyDecisionTable) pathArg(r authz.Request, denial *authz.Decision) string {
 	original := r.Path
 	withoutQuery, _, _ := strings.Cut(original, "?")
 	r.Path = strings.ReplaceAll(redact.MaskPath(withoutQuery), ";"+redact.Placeholder, ";")
-	if r.Path == original || isDeniedAlike(r) {
-		return keptValue(r.Path)
+	if len(r.Path) > maxExplainValueBytes {
+		return redact.Placeholder
 	}
-	return keptValue(redact.MaskPath(original))
+	if r.Path == original {
+		return original
+	}
+	r.ReadingCache = nil // it holds the readings of the original
+	if d := t.policySet.Decide(&r); !d.Allowed && d.Policy == denial.Policy {
+		return r.Path
+	}
+	if masked := redact.MaskPath(original); len(masked) <= maxExplainValueBytes {
+		return masked
+	}
+	return redact.Placeholder
 }
 
 func (r *readRecorder) headerArgs() (lines []query.Header) {
@@ -214,7 +186,7 @@ func (r *readRecorder) headerArgs() (lines []query.Header) {
 			if size += len(name) + len(value); size > maxExplainValueBytes {
 				value = redact.Placeholder
 			}
-			lines = append(lines, query.Header{Name: name, Value: redact.MaskJWTs(value)})
+			lines = append(lines, query.Header{Name: name, Value: redact.MaskValue(value)})
 		}
 	}
 	return lines

@@ -25,7 +25,7 @@ func TestDenialNamesReading(t *testing.T) {
 	}
 	for name, d := range map[string]telemetry.Authz{"a new request": x.Record.Authz, "an open one": reevaluated.AuthzDecision} {
 		const want = `a backend may read the path as "/admin/users": DENY policy`
-		if !strings.Contains(d.ExplainArgs, "--path /admin/users ") || !strings.HasPrefix(d.Detail, want) {
+		if !strings.Contains(d.ExplainArgs, "--path '/ADMIN;//users/' ") || !strings.HasPrefix(d.Detail, want) {
 			t.Errorf("%s: explain = %q and reason = %q, want %q", name, d.ExplainArgs, d.Detail, want)
 		}
 	}
@@ -49,10 +49,10 @@ func TestDenialNamesCauseAndRemedy(t *testing.T) {
 		reason      string
 		args        string // empty if no command reproduces the denial
 	}{
-		{allow(oneSegment, matchAnyJSON), "/users/7%2Ftokens", `"/users/7/tokens" (if the backend keeps %2F inside a segment, `, "--path /users/7/tokens "},
-		{denyAdminJSON, "/appadmin/users", `"/admin/users", because the route rewrites`, "--path /admin/users "},
+		{allow(oneSegment, matchAnyJSON), "/users/7%2Ftokens", `"/users/7/tokens" (if the backend keeps %2F inside a segment, `, "--path /users/7%2Ftokens "},
+		{denyAdminJSON, "/appadmin/users", `"/admin/users", because the route rewrites`, "--path /appadmin/users "},
 		{denyAdminJSON, "//" + strings.Repeat("a", 40000), "exceeds the limit for ambiguous paths (20 readings, or 32768 bytes", ""},
-		{allow(matchAnyJSON, office), "/", "at 10.0.0.1 is not a known gateway", "--source-ip 10.0.0.1"},
+		{allow(matchAnyJSON, office), "/", "at 10.0.0.1 is not a known gateway", "--source-ip 10.0.0.1 --remote-ip 192.0.2.7 --not-gateway"},
 		{allow(matchAnyJSON, office), "/", "GOWAYPOINT_TRUSTED_GATEWAYS", "--source-ip 10.0.0.1"},
 	} {
 		x := New("GET", c.path)
@@ -66,10 +66,24 @@ func TestDenialNamesCauseAndRemedy(t *testing.T) {
 			t.Errorf("%.20s: reason = %q, want %q", c.path, d.Detail, c.reason)
 		}
 		hasArgs := strings.Contains(d.ExplainArgs, c.args) && (c.args == "") == (d.ExplainArgs == "")
-		namesAllowedAddress := strings.Contains(d.ExplainArgs, "--remote-ip") && strings.Contains(c.rules, office)
-		if !hasArgs || namesAllowedAddress {
+		if !hasArgs {
 			t.Errorf("%.20s: explain = %q, want %q", c.path, d.ExplainArgs, c.args)
 		}
+	}
+}
+
+// A headerRoute is a prefixRemover that also matches a header.
+type headerRoute struct{ prefixRemover }
+
+func (headerRoute) MatchesByPathAlone() bool { return false }
+
+// The command would miss the rewrite of such a route, and report ALLOW.
+func TestNoCommandForRewriteOfConditionalRoute(t *testing.T) {
+	x := New("GET", "/appadmin/users")
+	x.Callbacks = &FakeCallbacks{MatchedRoute: headerRoute{"/app"}}
+	buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+denyAdminJSON+`}`).Request(x)
+	if d := x.Record.Authz; d.Allowed || d.ExplainArgs != "" {
+		t.Errorf("allowed = %t and explain = %q, want a denial without a command", d.Allowed, d.ExplainArgs)
 	}
 }
 
