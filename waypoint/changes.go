@@ -17,7 +17,8 @@ func (s *Server) TrafficHistory() *history.Recorder { return &s.trafficHistory }
 // clusters to compare; the others are known to be unchanged. Comparing pointers
 // is enough, because the compiler reuses unchanged chains and clusters.
 func (s *Server) recordConfigChanges(oldConfig, newConfig *compiled.Config, clusters iter.Seq[string]) {
-	if oldConfig == nil || s.trafficHistory.IsEmpty() {
+	isFirst := oldConfig == nil || len(oldConfig.InternalListeners) == 0
+	if isFirst {
 		return
 	}
 	for name := range clusters {

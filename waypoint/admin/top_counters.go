@@ -16,6 +16,7 @@ func (t TopResponse) Plus(other *TopResponse) *TopResponse {
 	t.Connections = connectionCounting.sum(t.Connections, other.Connections)
 	t.Decisions = decisionCounting.sum(t.Decisions, other.Decisions)
 	t.Unmatched = unmatchedCounting.sum(t.Unmatched, other.Unmatched)
+	t.UnmatchedDryRun = unmatchedCounting.sum(t.UnmatchedDryRun, other.UnmatchedDryRun)
 	t.LiftableDenials = liftableCounting.sum(t.LiftableDenials, other.LiftableDenials)
 	for i, list := range t.failureLists() {
 		*list = failureCounting.sum(*list, *other.failureLists()[i])
@@ -36,6 +37,7 @@ func (t TopResponse) Minus(earlier *TopResponse) *TopResponse {
 	}
 	t.Connections = connectionCounting.difference(t.Connections, earlier.Connections)
 	t.Unmatched = unmatchedCounting.difference(t.Unmatched, earlier.Unmatched)
+	t.UnmatchedDryRun = unmatchedCounting.difference(t.UnmatchedDryRun, earlier.UnmatchedDryRun)
 	t.LiftableDenials = liftableCounting.difference(t.LiftableDenials, earlier.LiftableDenials)
 	t.Decisions = decisionCounting.difference(t.Decisions, earlier.Decisions)
 	for i, list := range t.failureLists() {

@@ -28,10 +28,12 @@ type unmatchedDenials struct {
 // observe counts r if it was denied for matching no ALLOW policy.
 func (u *unmatchedDenials) observe(r *telemetry.Record) {
 	isUnmatched := r.Denied() && r.Authz.Policy == telemetry.NoPolicy && r.Authz.Action == "ALLOW"
-	if !isUnmatched {
-		return
+	if isUnmatched {
+		u.add(r.CalledService())
 	}
-	service := r.CalledService()
+}
+
+func (u *unmatchedDenials) add(service string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.byService == nil {
@@ -43,15 +45,25 @@ func (u *unmatchedDenials) observe(r *telemetry.Record) {
 	u.byService[service]++
 }
 
-// UnmatchedDenials returns the counts of the Services that have any, sorted by
-// Service.
-func (l *Log) UnmatchedDenials() []UnmatchedCount {
+func (u *unmatchedDenials) list() []UnmatchedCount {
 	var all []UnmatchedCount
-	l.unmatched.mu.Lock()
-	for service, n := range l.unmatched.byService {
+	u.mu.Lock()
+	for service, n := range u.byService {
 		all = append(all, UnmatchedCount{service, n})
 	}
-	l.unmatched.mu.Unlock()
+	u.mu.Unlock()
 	slices.SortFunc(all, func(a, b UnmatchedCount) int { return cmp.Compare(a.Service, b.Service) })
 	return all
 }
+
+// UnmatchedDenials returns the counts of the Services that have any, sorted by
+// Service.
+func (l *Log) UnmatchedDenials() []UnmatchedCount { return l.unmatched.list() }
+
+// CountUnmatchedDryRun counts a request or connection to service that would match no
+// ALLOW policy if the dry-run policies were enforced.
+func (l *Log) CountUnmatchedDryRun(service string) { l.unmatchedDryRun.add(service) }
+
+// UnmatchedDryRuns is like [Log.UnmatchedDenials] for the denials that
+// [Log.CountUnmatchedDryRun] has counted.
+func (l *Log) UnmatchedDryRuns() []UnmatchedCount { return l.unmatchedDryRun.list() }

@@ -83,6 +83,8 @@ type Dependencies struct {
 	// policies. See [rbac.Options].
 	AuthzDecisionMetrics *metrics.Decisions
 	DenialLogger         *rbac.DenialLogger
+	// CountUnmatchedDryRun is described in [rbac.Options].
+	CountUnmatchedDryRun func(service string)
 	// FormatOptions holds the process-wide options for compiling format
 	// strings.
 	FormatOptions format.Options
@@ -118,10 +120,11 @@ func (d *Dependencies) wasmOptions() wasm.Options {
 // configuration type.
 func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 	policy := rbac.Options{
-		Stats:           d.Stats,
-		AuditWriter:     d.AuditLogWriter,
-		DecisionMetrics: d.AuthzDecisionMetrics,
-		DenialLogger:    d.DenialLogger,
+		Stats:                d.Stats,
+		AuditWriter:          d.AuditLogWriter,
+		DecisionMetrics:      d.AuthzDecisionMetrics,
+		DenialLogger:         d.DenialLogger,
+		CountUnmatchedDryRun: d.CountUnmatchedDryRun,
 	}
 	deps := deps.Deps{
 		Stats:                d.Stats,

@@ -4,7 +4,6 @@ import (
 	"math"
 	"math/bits"
 	"sync/atomic"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
@@ -35,10 +34,9 @@ type serviceCounters struct {
 	sessions    [2]atomic.Uint32
 	deniedCount atomic.Uint32
 
-	pointRingBuffer   [PointsPerSeries]TrafficSample
-	sampleCount       int
-	idleIntervals     int // consecutive points without traffic
-	configChangeTimes []time.Time
+	pointRingBuffer [PointsPerSeries]TrafficSample
+	sampleCount     int
+	idleIntervals   int // consecutive points without traffic
 }
 
 func (s *serviceCounters) countRequestOrTCPSession(r *telemetry.Record) {

@@ -56,6 +56,24 @@ func TestRecorderAggregatesRequestsPerInterval(t *testing.T) {
 	})
 }
 
+func TestChangeBeforeFirstRequestBelongsToItsService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var re Recorder
+		defer re.Close()
+		re.RecordConfigChange("inbound-vip|80|http|catalog")
+		time.Sleep(PointsPerSeries * SampleInterval)
+		re.RecordConfigChange(cartFilterChainName)
+		want := []time.Time{time.Now()}
+		re.Observe(new(CachedServiceCounters), newRequestRecord(cartFilterChainName, 200, 0))
+		if got := re.Report([]string{"cart"}).Services["cart"].ConfigChangeTimes; !reflect.DeepEqual(got, want) {
+			t.Errorf("changes = %v, want %v", got, want)
+		}
+		if n := len(re.changeTimesByHost); n != 1 {
+			t.Errorf("the changes of %d Services are kept, want only the recent one", n)
+		}
+	})
+}
+
 func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var re Recorder
@@ -70,7 +88,7 @@ func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
 			t.Errorf("%d points, want %d", n, PointsPerSeries)
 		}
 		time.Sleep((PointsPerSeries + 1) * SampleInterval)
-		if !re.IsEmpty() {
+		if len(re.Report([]string{"cart"}).Services) > 0 {
 			t.Fatal("an idle Service was kept")
 		}
 		re.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
