@@ -129,15 +129,17 @@ func waitForText(ctx context.Context, t *testing.T, selector chromedp.CSS, text 
 	})
 }
 
-func sendRequest(t *testing.T, method, address string, headers http.Header) {
+func sendRequest(t *testing.T, method, address string, headers http.Header) (status int) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, address, http.NoBody)
 	testutil.NoError(t, err)
 	r.Header = headers
+	r.Host = headers.Get("Host")
 	resp, err := http.DefaultClient.Do(r)
 	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, errors.Join(err, resp.Body.Close()))
+	return resp.StatusCode
 }
 
 // TestAdminUIShowsRequestsAndServices verifies that the admin UI shows a denied

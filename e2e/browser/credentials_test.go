@@ -52,3 +52,28 @@ func TestUIRevealsNoCredentials(t *testing.T) {
 	waitForText(ctx, t, "#services", "from-cdn")
 	search("the overview", "main")
 }
+
+// TestUIMasksCredentialForms puts each form of a credential into the values that the page keeps.
+func TestUIMasksCredentialForms(t *testing.T) {
+	const jwt = "eyJhbGciOiJub25lIn0.MARKER.MARKER"
+	rule := "  - to: [{operation: {hosts: [cart.example], paths: [/open]}}]\n"
+	d := startDemo(t, writeManifests(t, policyYAML("cart", "ALLOW")+rule+policyYAML("logs", "DENY", `"*.log"`)))
+	for path, headers := range map[string]http.Header{
+		"/host":                           {"Host": {jwt}},
+		"/id":                             {"X-Request-Id": {"Bearer MARKER"}},
+		"/token/Bearer%20MARKER":          {"Host": {"cart.example"}},
+		"/url/https://ann:MARKER@db/":     {"Host": {"cart.example"}},
+		"/https://ann:MARKER@db/read.LOG": {},
+	} {
+		headers.Set("X-Demo-To", "cart.shop")
+		sendRequest(t, http.MethodGet, d.trafficURL+path, headers)
+	}
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#tab=requests"))
+	waitForText(ctx, t, "#tap", "5 requests listed")
+	waitForText(ctx, t, "#requests", "--host '(redacted)'")
+	html := evaluateScript[string](ctx, t, "document.documentElement.outerHTML")
+	if i := strings.Index(strings.ToUpper(html), "MARKER"); i >= 0 {
+		t.Errorf("the page contains a credential marker, want none: %s", html[max(i-200, 0):i+len("MARKER")])
+	}
+}

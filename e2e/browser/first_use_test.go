@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -147,4 +148,27 @@ func TestUIShowsFailuresThatRetriesHide(t *testing.T) {
 	waitForVisibleText(ctx, t, "#services", "67% before retries")
 	waitForVisibleText(ctx, t, "#services", "retrying")
 	waitForVisibleText(ctx, t, "#problems", "Hidden by retries: status 503")
+}
+
+// TestSingleEventsAreLegible covers a denied gRPC call and the failures of one step of a
+// chart, and then the focus after the map's selection is cleared.
+func TestSingleEventsAreLegible(t *testing.T) {
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusInternalServerError)
+	}))
+	defer app.Close()
+	d := startDemo(t, "--backend", "helloworld="+app.Listener.Addr().String())
+	sendRequest(t, http.MethodPost, d.trafficURL+"/shop.Cart/Add", http.Header{"Content-Type": {"application/grpc"}})
+	sendRequest(t, http.MethodGet, d.trafficURL+"/hello", nil)
+	ctx, _ := startBrowser(t)
+	const host = "helloworld.default.svc.cluster.local"
+	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open="+host+"&map-service="+host))
+	waitForText(ctx, t, "#latest", "denied gRPC 7")
+	waitForScript(ctx, t, svgPathIsDrawnScript(".chart svg.errors .dots"))
+	checkEachTab(ctx, t, "single-events")
+
+	openTab(ctx, t, "overview")
+	waitForScript(ctx, t, `(e => (e.focus(), e == document.activeElement))(document.querySelector("#map-actions").lastChild)`)
+	click(ctx, t, "#map-actions button:last-child")
+	waitForValue(ctx, t, "document.activeElement.id", "map-title")
 }

@@ -91,3 +91,44 @@ func TestCountsSayThatTheyOmitRequests(t *testing.T) {
 	click(ctx, t, "#pause")
 	waitForValue(ctx, t, countScript, "×2+")
 }
+
+func TestSearchFindsClientsRulesAndHosts(t *testing.T) {
+	rule := "  - from: [{source: {principals: [cluster.local/ns/shop/sa/orders]}}]\n"
+	d := startDemo(t, writeManifests(t, policyYAML("callers", "ALLOW")+rule+policyYAML("paths", "DENY", "/a", "/b")))
+	for _, host := range []string{"store.example", "other.example"} {
+		sendRequest(t, http.MethodGet, d.trafficURL+"/b", http.Header{"X-Demo-To": {"cart.shop"}, "Host": {host}})
+	}
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(d.adminURL))
+	for _, c := range [][2]string{
+		{"shop/orders", "shop/callers | cart.shop | allowed | 0"},
+		{"shop/paths rules[1]", "shop/paths | cart.shop | denied | 2"},
+		{"spiffe://cluster.local/ns/shop/sa/orders", "shop/callers | cart.shop | allowed | 0"},
+		{"shop/callers rules[1]", ""},
+	} {
+		setView(ctx, t, url.Values{"tab": {"policies"}, "policy-search": {c[0]}})
+		waitForValue(ctx, t, policyRowsScript, c[1])
+	}
+	setView(ctx, t, url.Values{"tab": {"requests"}, "text": {"store.example"}})
+	waitForText(ctx, t, "#tap", "1 request listed")
+}
+
+func TestInvalidFilterIsReportedAtItsField(t *testing.T) {
+	d := startDemo(t)
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(d.adminURL))
+	const invalidFields = `[...document.querySelectorAll("[aria-invalid]")].map(e => e.name)`
+	for _, live := range []string{"", "1"} {
+		for _, c := range [][2]string{{"status", "Result"}, {"cause", "Cause"}} {
+			setView(ctx, t, url.Values{"tab": {"requests"}, "live": {live}, c[0]: {"oops"}})
+			waitForVisibleText(ctx, t, "#filter-error", c[1]+": invalid "+c[0])
+			waitForValue(ctx, t, invalidFields, c[0])
+			if text := readElementText(ctx, t, "#load-errors"); text != "" {
+				t.Errorf("the banner says %q, want none", text)
+			}
+		}
+	}
+	checkPageLayouts(ctx, t, "invalid-filter")
+	setView(ctx, t, url.Values{"tab": {"requests"}})
+	waitForValue(ctx, t, invalidFields, "")
+}

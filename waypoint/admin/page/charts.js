@@ -57,17 +57,19 @@ function plotOf(history, host, metric) {
   };
 }
 
-/** Draws the line, its area and the change marks. @param {Element} image @param {Plot} plot @param {string[]} changes @param {string[]} otherChanges */
+/** Draws the line, its area, its single points and the change marks. @param {Element} image @param {Plot} plot @param {string[]} changes @param {string[]} otherChanges */
 function draw(image, {values, top, start, stepMillis}, changes, otherChanges) {
   /** @param {number} index */
   const x = index => (width * index / (values.length - 1)).toFixed(2);
-  let line = '', area = '', run = '';
+  let line = '', area = '', run = '', dots = '';
   [...values, undefined].forEach((value, i) => {
     if (value !== undefined) {
       const point = `${x(i)},${(height * (1 - value / top)).toFixed(1)}`;
       if (!run) area += `M${x(i)},${height}`;
       run += `L${point}`;
-      line += run === `L${point}` ? `M${point}h0` : `L${point}`; // h0 makes a single point visible
+      line += run === `L${point}` ? `M${point}h0` : `L${point}`;
+      const isAlone = values[i - 1] === undefined && values[i + 1] === undefined;
+      if (isAlone) dots += `M${point}h0`;
     } else if (run) {
       area += `${run}L${x(i - 1)},${height}Z`;
       run = '';
@@ -77,14 +79,14 @@ function draw(image, {values, top, start, stepMillis}, changes, otherChanges) {
   const marks = times => times.map(time => (Date.parse(time) - start) / stepMillis).filter(index => index >= 0)
     .map(index => `M${x(Math.min(index, values.length - 1))},0V${height}`).join('');
   image.classList.toggle('zero', !values.some(Boolean));
-  const paths = {area, line, change: marks(changes), 'other-change': marks(otherChanges)};
+  const paths = {area, line, dots, change: marks(changes), 'other-change': marks(otherChanges)};
   for (const [name, d] of Object.entries(paths)) setAttributes(find(image, `.${name}`), {d});
 }
 
 /** @param {string} className @param {string} name a key of `metrics` */
 const createImage = (className, name) => svg('svg',
   {class: `${className} ${name}`, viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: 'none', role: 'img'},
-  ...['area', 'other-change', 'change', 'line'].map(part => svg('path', {class: part})));
+  ...['area', 'other-change', 'change', 'line', 'dots'].map(part => svg('path', {class: part})));
 
 /** @param {string} name a key of `metrics` */
 export const createSparkline = name => createImage('sparkline', name);

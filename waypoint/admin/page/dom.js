@@ -113,11 +113,21 @@ function rememberFocus(parent) {
   };
 }
 
+/** Whether the reader's latest input was a touch. */
+let usesTouch = false;
+for (const type of /** @type {const} */ (['pointerdown', 'pointermove', 'keydown'])) {
+  addEventListener(type, event => {
+    usesTouch = event instanceof PointerEvent && event.pointerType === 'touch';
+  }, {capture: true, passive: true});
+}
+
 /** Reports whether the reader is pointing at, focusing or selecting a part of e, which must then stay in place. @param {HTMLElement} e */
 export function isInUse(e) {
   const selection = getSelection();
   const hasSelection = !selection?.isCollapsed && e.contains(selection?.anchorNode || null);
-  return e.childElementCount > 0 && (hasSelection || e.matches(':hover, :focus-within'));
+  // A tap leaves the hover and the focus behind, so it counts only while it keeps something open.
+  const hasAttention = e.matches(usesTouch ? ':has(details[open]:focus-within)' : ':hover, :focus-within');
+  return e.childElementCount > 0 && (hasSelection || hasAttention);
 }
 
 /** Shows each distinct text as an item of a list. @param {Element} list @param {string[]} texts */

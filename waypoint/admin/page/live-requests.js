@@ -1,6 +1,7 @@
 // @ts-check
 // The stream of live requests from /tap.
 import {byId, find, isInUse, setText} from './dom.js';
+import * as filterError from './filter-error.js';
 import {matchesSearch, repeatKey} from './request-groups.js';
 import {createRequestRow, formatCount} from './request-row.js';
 
@@ -78,7 +79,8 @@ async function run(query, signal) {
     try {
       const response = await fetch(`tap?${query}`, {signal});
       if (response.status === 400) { // the same filter would fail again
-        setStatus(`Cannot show live requests: ${(await response.text()).trim()}`);
+        const message = (await response.text()).trim();
+        if (!filterError.show(message)) setStatus(`Cannot show live requests: ${message}`);
         return;
       }
       if (!response.ok || !response.body) throw new Error((await response.text()).trim());

@@ -169,7 +169,10 @@ function showLiveRequests() {
 }
 
 export function init() {
-  const clear = button('Clear the selection', () => select('', ''));
+  const clear = button('Clear the selection', () => {
+    byId('map-title').focus({preventScroll: true}); // the button is about to be hidden
+    select('', '');
+  });
   byId('map-actions').append(button('Show live requests', showLiveRequests), ' ', clear);
   for (const result of severity.toReversed()) {
     const line = svg('g', {class: result}, svg('path', {class: 'edge', d: 'M0,4H24'}));

@@ -2,7 +2,7 @@
 // The table of the loaded policies, with each policy's rules below it. The counters
 // only add to it, because they outlive a policy.
 import {breakable, byId, element, setText, syncChildren} from './dom.js';
-import {formatRate, plural, shortHost} from './format.js';
+import {formatRate, plural, shortHost, shortIdentity} from './format.js';
 import {policyRates, unmatchedDenials} from './model.js';
 import * as search from './search.js';
 import * as view from './view.js';
@@ -68,11 +68,18 @@ const nameOf = p => p.policy === 'none' ? '(no policy matched)' : p.policy;
 /** @param {PolicyID} p */
 const actionOf = p => p.action === 'LOG' ? 'AUDIT' : p.action;
 
-/** @param {PolicyID} p */
-const isEnforcedAllow = p => p.action === 'ALLOW' && p.enforcement !== 'dry_run';
-
 /** Reports whether p stands for the denials that the proxy also counts by Service. @param {Outcome} p */
-const isUnmatched = p => p.policy === 'none' && isEnforcedAllow(p);
+const isUnmatched = p => p.policy === 'none' && p.action === 'ALLOW';
+
+/** Names a Service of /top as /policies does. @param {{service: string}} count */
+const targetOf = ({service}) => ['direct-http', 'direct-tcp'].includes(service) ? 'pod IPs' : service;
+
+/** Returns the texts of a rule's row, and its clients as the rest of the page names them. @param {Rule} rule */
+function textsOfRule({index, conditions}) {
+  const principals = conditions.flatMap(line => line.match(/[^\s[]*\/ns\/[^/]+\/sa\/[^\s,\]]+/g) || []);
+  const identities = principals.map(principal => `spiffe://${principal}`);
+  return [`rules[${index}]`, ...conditions, ...identities, ...identities.map(shortIdentity)];
+}
 
 /**
  * Returns the outcomes that match the search. The denials for which no policy matched
@@ -89,24 +96,27 @@ function searchOutcomes(outcomes, interval, services) {
   const matchesSearch = (p, hosts) => search.matches('policy-search', [
     nameOf(p), actionOf(p), p.result, p.enforcement === 'dry_run' ? '(dry run)' : '',
     ...hosts.flatMap(host => namesByHost.get(host) || [host]),
-    ...p.rules.flatMap(rule => rule.conditions),
+    ...p.rules.flatMap(textsOfRule),
   ]);
   const found = outcomes.filter(p => !isUnmatched(p) && matchesSearch(p, hostsOf(p)));
-  const unmatched = outcomes.find(isUnmatched);
-  if (!unmatched) return found;
 
-  const all = unmatchedDenials(interval).sort((a, b) => b.denials - a.denials);
-  if (matchesSearch(unmatched, [])) return [...found, {...unmatched, hosts: all.map(u => u.service)}];
-  // A search for a Service also finds the policies of the whole waypoint, but not their other Services.
-  const allowedHosts = new Set(found.filter(p => isEnforcedAllow(p) && matchesSearch(p, [])).flatMap(hostsOf));
-  const denials = all.filter(u => allowedHosts.has(u.service) || matchesSearch(unmatched, [u.service]));
-  if (!denials.length) return found;
-  return [...found, {
-    ...unmatched,
-    hosts: denials.map(u => u.service),
-    decisions: denials.reduce((sum, u) => sum + u.denials, 0),
-    rate: denials.reduce((sum, u) => sum + u.rate, 0),
-  }];
+  /** @param {Outcome} unmatched @returns {Outcome[]} */
+  const narrow = unmatched => {
+    const all = unmatchedDenials(interval, unmatched.enforcement).sort((a, b) => b.denials - a.denials);
+    if (matchesSearch(unmatched, [])) return [{...unmatched, hosts: [...new Set(all.map(targetOf))]}];
+    // A search for a Service also finds the policies of the whole waypoint, but not their other Services.
+    const policies = found.filter(p => actionKeyOf(p) === actionKeyOf(unmatched) && matchesSearch(p, []));
+    const allowedHosts = new Set(policies.flatMap(hostsOf));
+    const denials = all.filter(u => allowedHosts.has(targetOf(u)) || matchesSearch(unmatched, [targetOf(u)]));
+    if (!denials.length) return [];
+    return [{
+      ...unmatched,
+      hosts: [...new Set(denials.map(targetOf))],
+      decisions: denials.reduce((sum, u) => sum + u.denials, 0),
+      rate: denials.reduce((sum, u) => sum + u.rate, 0),
+    }];
+  };
+  return [...found, ...outcomes.filter(isUnmatched).flatMap(narrow)];
 }
 
 /** @param {Outcome} p */
@@ -168,7 +178,7 @@ function describeTable({policies = [], omitted}, matching) {
   const sentences = [];
   if (!matching) sentences.push('No policy matches your search.');
   if (matching > maxPolicies) sentences.push(`… and ${matching - maxPolicies} more. Search or sort to find them.`);
-  sentences.push("A policy's total is since startup, and a rule's since it last changed or moved.");
+  sentences.push("A policy's total is since startup, and a rule's since it last changed or moved. Both cover all Services.");
   sentences.push('Only the first rule that matches counts. A request that DENY and ALLOW policies both check counts twice.');
   if (omitted) sentences.push(`The list omits ${plural(omitted, 'more rule')}.`);
   return sentences.join(' ');

@@ -1,6 +1,7 @@
 // @ts-check
 // The lists of recent requests from /recent, and the controls of the Requests tab.
 import {button, byId, isInUse, setAttributes, setText, syncChildren} from './dom.js';
+import * as filterError from './filter-error.js';
 import {plural} from './format.js';
 import * as live from './live-requests.js';
 import {groupRequests, isDenial, matchesSearch, variedFirst} from './request-groups.js';
@@ -28,6 +29,8 @@ const filterNames = [...parameterNames, 'text'];
 let appliedView;
 /** The rows of the recent requests. @type {Group[]} */
 let groups = [];
+/** The search that the list of denials was last filtered by. */
+let appliedSearch = '';
 let paused = false;
 let maxRows = pageRows;
 
@@ -93,9 +96,11 @@ function describeRecent(omitted) {
 
 /** @param {Recent} recent */
 function renderRequestsTab({requests, omitted = 0}) {
-  if (isLive() || paused || holdIfInUse('requests')) return;
-  groups = groupRequests(requests.filter(r => matchesSearch(r, 'text')));
-  renderPage();
+  if (isLive() || paused) return;
+  if (!holdIfInUse('requests')) {
+    groups = groupRequests(requests.filter(r => matchesSearch(r, 'text')));
+    renderPage();
+  }
   setText(byId('tap'), describeRecent(omitted));
 }
 
@@ -111,10 +116,12 @@ function renderLatest(rows) {
   byId('latest-section').hidden = !latest.length;
 }
 
-/** @param {Group[]} rows */
-function renderDenials(rows) {
-  if (holdIfInUse('denials')) return;
-  const denied = rows.filter(({request}) => isDenial(request) && matchesSearch(request, 'policy-search'));
+/** @param {Request[]} requests */
+function renderDenials(requests) {
+  const isNewSearch = appliedSearch !== view.get('policy-search');
+  if (holdIfInUse('denials') && !isNewSearch) return;
+  appliedSearch = view.get('policy-search');
+  const denied = groupRequests(requests.filter(r => isDenial(r) && matchesSearch(r, 'policy-search')));
   renderList('denials', variedFirst(denied).slice(0, denialRows));
   byId('denials-section').hidden = !denied.length;
 }
@@ -125,9 +132,8 @@ export function renderRecent(recent) {
     renderRequestsTab(recent);
     return;
   }
-  const rows = groupRequests(recent.requests);
-  renderLatest(rows);
-  renderDenials(rows);
+  renderLatest(groupRequests(recent.requests));
+  renderDenials(recent.requests);
 }
 
 /** Says why the recent requests are missing or old. The stream reports its own state. */
@@ -162,6 +168,7 @@ export function applyView() {
   const [recentButton, liveButton] = byId('sources').children;
   setAttributes(recentButton, {'aria-pressed': String(!isLive())});
   setAttributes(liveButton, {'aria-pressed': String(isLive())});
+  filterError.clear();
   paused = false;
   maxRows = pageRows;
   groups = [];

@@ -4,7 +4,7 @@ import {createChart, metrics, updateChart} from './charts.js';
 import {describeConnections, troubleFirst} from './connections.js';
 import {element, find, setText, syncChildren} from './dom.js';
 import {formatPercent, formatRate, formatTime, plural, shortCaller, shortHost} from './format.js';
-import {addRequests, noRequests} from './model.js';
+import {addRequests, noRequests, unmatchedDenials} from './model.js';
 
 /**
  * Parts of the response of /services for one host.
@@ -94,20 +94,32 @@ function endpointItem(e, stale) {
   return {label, text: stale ? outOfDate : state};
 }
 
-/** @param {string} policy @param {Data} data @returns {Item} */
+/** The proxy does not count a policy's decisions by Service. @param {string} policy @param {Data} data @returns {Item} */
 function policyItem(policy, {interval, stale}) {
-  const counters = (interval.now.policies || []).filter(p => p.policy === policy);
-  const decisions = counters.reduce((sum, p) => sum + p.decisions, 0);
-  return {label: policy, text: stale ? outOfDate : `${plural(decisions, 'decision')} since startup`};
+  const counters = (interval.now.policies || []).filter(p => p.policy === policy && p.decisions > 0);
+  const counts = counters.map(p => `${p.decisions} ${p.result}${p.enforcement === 'dry_run' ? ' (dry run)' : ''}`);
+  const text = counts.length ? `${counts.join(', ')} since startup, for all Services together` : 'No decisions since startup';
+  return {label: policy, text: stale ? outOfDate : text};
+}
+
+/** @param {string} host @param {'enforced'|'dry_run'} enforcement @param {Data} data @returns {Item[]} */
+function unmatchedItems(host, enforcement, {interval, stale}) {
+  const unmatched = unmatchedDenials(interval, enforcement).find(u => u.service === host);
+  if (!unmatched) return [];
+  const isDryRun = enforcement === 'dry_run';
+  const denials = plural(unmatched.denials, isDryRun ? 'would-be denial' : 'denial');
+  const text = `${denials} of this Service since startup, because no ALLOW rule matched`;
+  return [{label: isDryRun ? '(no policy matched) in a dry run' : '(no policy matched)', text: stale ? outOfDate : text}];
 }
 
 /** Returns the Service's policies, and the denials that none of them accounts for. @param {Service} s @param {Data} data @returns {Item[]} */
 function policyItems({host, policies = []}, data) {
-  const items = policies.map(p => policyItem(p, data));
-  const unmatched = data.interval.now.unmatched?.find(u => u.service === host);
-  if (!unmatched || !items.length) return items;
-  const text = `${plural(unmatched.denials, 'denial')} of this Service since startup, because no ALLOW rule matched`;
-  return [...items, {label: '(no policy matched)', text: data.stale ? outOfDate : text}];
+  if (!policies.length) return [];
+  return [
+    ...policies.map(p => policyItem(p, data)),
+    ...unmatchedItems(host, 'enforced', data),
+    ...unmatchedItems(host, 'dry_run', data),
+  ];
 }
 
 /** @param {import('./model.js').Edge} edge @param {Data} data @returns {Item} */
