@@ -175,11 +175,8 @@ func TestReplayMissesNoChange(t *testing.T) {
 			// Without the pods, the log does not show the clients.
 			for _, file := range []string{"cluster.yaml", "repository.yaml"} {
 				if listed := before.countListed(after, file, changed); listed < len(changed) {
-					isListed := func(r *predictedRequest) bool {
-						return before.countListed(after, file, []*predictedRequest{r}) > 0
-					}
-					t.Errorf("from %s to %s, replay with %s misses the change of %q",
-						from, to, file, slices.DeleteFunc(slices.Clone(changed), isListed))
+					t.Errorf("from %s to %s, replay with %s misses %d of %d changes, such as that of %s",
+						from, to, file, len(changed)-listed, len(changed), before.findMissed(after, file, changed))
 				}
 				if listed := before.countListed(after, file, unedited); listed > 0 {
 					t.Errorf("from %s to %s, replay with %s lists %d requests to a Service without edits", from, to, file, listed)
@@ -205,4 +202,20 @@ func (p *predictionTest) countListed(after *predictionTest, file string, request
 		listed += g.Count
 	}
 	return listed
+}
+
+// findMissed returns one of requests that is not listed. It bisects them, because each
+// attempt runs the command.
+func (p *predictionTest) findMissed(
+	after *predictionTest, file string, requests []*predictedRequest,
+) *predictedRequest {
+	for len(requests) > 1 {
+		half := requests[:len(requests)/2]
+		if p.countListed(after, file, half) < len(half) {
+			requests = half
+		} else {
+			requests = requests[len(half):]
+		}
+	}
+	return requests[0]
 }
