@@ -26,6 +26,10 @@ type Report struct {
 	// SubcommandRuns holds the runs of "waypoint authz" by policy count and
 	// subcommand name.
 	SubcommandRuns map[int]map[string][]CommandResourceUsage
+	// ReplayRuns holds the result of [MeasureReplay]. ReplayBaseline names its second
+	// binary, if there is one.
+	ReplayRuns     []ReplayRun
+	ReplayBaseline string
 }
 
 // The custom unit in which the benchmarks report CPU time, and the form to
@@ -224,7 +228,8 @@ of which grow with the number of policies. For diff, one policy is changed. For 
 policy, half of them with a unique path. A time ratio of 10 means that the command scales linearly.
 
 %s`, folders)
-	b.WriteString("\n## Targets\n\nDecisions are measured in CPU time. Compilation and commands use the lower of " +
+	b.WriteString("\n" + r.replaySection() + replayNextHeading)
+	b.WriteString("\nDecisions are measured in CPU time. Compilation and commands use the lower of " +
 		"wall-clock time and CPU time, to exclude other load on the machine.\n\n" + targetTable(results))
 	_, err = io.WriteString(w, b.String())
 	return err

@@ -28,6 +28,8 @@ import (
 type commandFlags struct {
 	failIfPerformanceTargetMissed bool
 	onlyTokens                    bool
+	onlyReplay                    bool
+	baseline                      string
 	outFile                       string
 	benchmarkCount                int
 	benchtime                     time.Duration
@@ -41,6 +43,8 @@ func main() {
 	var o commandFlags
 	flag.BoolVar(&o.failIfPerformanceTargetMissed, "check", false, "exit with status 1 if a target is missed")
 	flag.BoolVar(&o.onlyTokens, "tokens", false, "measure only the requests with a token, and update that section")
+	flag.BoolVar(&o.onlyReplay, "replay", false, "measure only waypoint authz replay, and update that section")
+	flag.StringVar(&o.baseline, "baseline", "", "another waypoint binary to measure replay beside; the report has its file name")
 	flag.StringVar(&o.outFile, "out", "", "output file (default: BENCHMARKS-authz.md in the repository root)")
 	flag.IntVar(&o.benchmarkCount, "count", 6, "number of runs of each benchmark")
 	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "duration of each run")
@@ -83,6 +87,16 @@ func run(ctx context.Context, o *commandFlags) error {
 		return err
 	}
 	r.Machine.Commit = bench.DescribeCommit(ctx, library)
+	if o.outFile == "" {
+		o.outFile = filepath.Join(library, "BENCHMARKS-authz.md")
+	}
+	if o.onlyReplay {
+		if err := measureSubcommands(ctx, o, r, library); err != nil {
+			return err
+		}
+		return writeReport(o, r)
+	}
+
 	benchmarks := "Token"
 	if !o.onlyTokens {
 		benchmarks = "."
@@ -97,14 +111,19 @@ func run(ctx context.Context, o *commandFlags) error {
 	if r.EngineBenchmarkOutput, err = goCommand(ctx, own, append(args, "-bench", benchmarks, ".")...); err != nil {
 		return err
 	}
-	if o.outFile == "" {
-		o.outFile = filepath.Join(library, "BENCHMARKS-authz.md")
-	}
 	return writeReport(o, r)
 }
 
 // formatReport returns the text of the report, and the targets that r has measured.
 func formatReport(o *commandFlags, r *authzbench.Report) (string, []authzbench.TargetResult, error) {
+	if o.onlyReplay {
+		earlier, err := os.ReadFile(o.outFile)
+		if err != nil {
+			return "", nil, err
+		}
+		text, err := r.ReplaceReplaySection(string(earlier))
+		return text, nil, err
+	}
 	results, err := r.CheckTokenTargets()
 	if err != nil {
 		return "", nil, err
@@ -145,7 +164,7 @@ func writeReport(o *commandFlags, r *authzbench.Report) error {
 }
 
 // measureSubcommands builds the waypoint binary and measures its authz
-// subcommands on large directories.
+// subcommands on long logs and large directories.
 func measureSubcommands(ctx context.Context, o *commandFlags, r *authzbench.Report, library string) error {
 	dir, err := os.MkdirTemp("", "bench-authz-")
 	if err != nil {
@@ -156,6 +175,15 @@ func measureSubcommands(ctx context.Context, o *commandFlags, r *authzbench.Repo
 	if _, err := goCommand(ctx, library, "build", "-o", waypoint, "./cmd/waypoint"); err != nil {
 		return err
 	}
+	binaries := []string{waypoint}
+	if o.baseline != "" {
+		binaries = append(binaries, o.baseline)
+		r.ReplayBaseline = filepath.Base(o.baseline)
+	}
+	if r.ReplayRuns, err = authzbench.MeasureReplay(ctx, binaries...); err != nil || o.onlyReplay {
+		return err
+	}
+
 	r.SubcommandRuns = map[int]map[string][]authzbench.CommandResourceUsage{}
 	for _, n := range authzbench.CLIBenchmarkPolicyCounts {
 		if r.SubcommandRuns[n], err = authzbench.MeasureSubcommands(ctx, waypoint, n, o.subcommandRounds); err != nil {
