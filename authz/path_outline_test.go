@@ -46,8 +46,8 @@ func TestReadingsFitOutline(t *testing.T) {
 func TestOutlineAllowsOnlyWhatAllReadingsDo(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	values := strings.Fields(`/ /* /admin /admin/ /admin* /admin/* /Admin/* /app /app* /app/* /app/admin /app/admin/* /app/v1/*
-		/a.php /app/a%20x /app/i* *.php *.PHP */admin */admin/ *admin *%20 *i /{*} /{*}/admin /app/{*} /app/{**} /{*}/v1/{**}
-		/app/{**}/x /{**}/admin /app/{*}/x/ /{*}/{*}/{*}
+		/a.php /app/a%20x /app/i* *.php *.PHP */admin */admin/ *admin *%20 *i /{*} /{*}/admin /app/{*}
+		/app/{**} /{*}/v1/{**} /app/{**}/x /{**}/admin /app/{*}/x/ /{*}/{*}/{*}
 		/{*}/{*}/admin/{**} /app/admin?x.php /app/a?x* /app/a%3F* /app/admin;*`)
 	expressions := []string{".+", "/app/.*", "/app/.+", "/App.*x", "/admin|/app.*", "/app/[a-z]+"}
 	rewrites := []PrefixRewrite{

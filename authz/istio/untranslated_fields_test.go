@@ -126,7 +126,8 @@ func TestUntranslatedFieldIsRejectedAtEveryLevel(t *testing.T) {
 // The rules of another Service's policy cannot affect the target.
 func TestUntranslatedFieldInRulesOfOtherTarget(t *testing.T) {
 	p := parsePolicy(t, "default", `targetRefs: [{kind: Service, name: other}], rules: [{}]`)
-	p.Spec.Rules[0].ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 999, protowire.VarintType), 1))
+	field := protowire.AppendVarint(protowire.AppendTag(nil, 999, protowire.VarintType), 1)
+	p.Spec.Rules[0].ProtoReflect().SetUnknown(field)
 	if rules := mustCompile(t, helloworldTarget, p); len(rules.Skipped) != 1 {
 		t.Errorf("Skipped = %v, want the policy", rules.Skipped)
 	}

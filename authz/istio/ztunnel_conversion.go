@@ -177,7 +177,8 @@ func (c *ztunnelConverter) convertConditions(all []*securityv1beta1.Condition) (
 				c.inexactFields = append(c.inexactFields, path)
 			}
 			if len(included)+len(excluded) > 0 {
-				kept = append(kept, &securityv1beta1.Condition{Key: principalKey, Values: included, NotValues: excluded})
+				principals := &securityv1beta1.Condition{Key: principalKey, Values: included, NotValues: excluded}
+				kept = append(kept, principals)
 			}
 		case c.Version.isClientKeyAtZtunnel(key), key == "destination.ip", key == "destination.port":
 			kept = append(kept, w)

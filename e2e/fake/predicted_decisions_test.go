@@ -152,7 +152,7 @@ func (p *predictionTest) run() {
 // start deploys a mesh with p.settings. It returns the manifests that its owner would commit,
 // which are base and services.
 func (p *predictionTest) start(base []string, services string, generated []string) (repository []string, m *Mesh) {
-	repository = append(base, services)
+	repository = slices.Concat(base, []string{services})
 	proxyConfig := string(testutil.Must(json.Marshal(map[string]any{"proxyMetadata": p.settings})))
 	for i, text := range repository {
 		repository[i] = strings.Replace(text, "{sidecar.istio.io/proxyImage:", "{proxy.istio.io/config: '"+proxyConfig+"', sidecar.istio.io/proxyImage:", 1)
@@ -172,7 +172,9 @@ func (p *predictionTest) checkSettingsMatter() {
 			return r.service == "service-2" && strings.HasPrefix(r.path, "/users/team")
 		},
 	} {
-		passes := slices.ContainsFunc(p.requests, func(r *predictedRequest) bool { return r.isAllowed && needsSetting(r) })
+		passes := slices.ContainsFunc(p.requests, func(r *predictedRequest) bool {
+			return r.isAllowed && needsSetting(r)
+		})
 		if isSet := p.settings[setting] != ""; passes != isSet {
 			p.Errorf("a request that needs %s passes: %t, want %t", setting, passes, isSet)
 		}

@@ -127,9 +127,10 @@ func expectStatus(t *testing.T, m *Mesh, status int, service, path string, optio
 
 func readAdmin(t *testing.T, url string) []byte {
 	t.Helper()
-	response, err := http.DefaultClient.Do(testutil.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, url, http.NoBody)))
+	request := testutil.Must(http.NewRequestWithContext(t.Context(), http.MethodGet, url, http.NoBody))
+	response, err := http.DefaultClient.Do(request)
 	testutil.NoError(t, err)
-	defer response.Body.Close()
+	defer func() { _ = response.Body.Close() }()
 	return testutil.Must(io.ReadAll(response.Body))
 }
 
@@ -205,7 +206,8 @@ func TestRemediesForEscapedNames(t *testing.T) {
 			}
 			entries = append(entries, "default/"+service)
 		}
-		checkRemedy(t, Start(t, Options{Manifests: original, MeshConfig: meshWithSetting(setting, entries...)}), http.StatusOK)
+		remedied := Start(t, Options{Manifests: original, MeshConfig: meshWithSetting(setting, entries...)})
+		checkRemedy(t, remedied, http.StatusOK)
 	})
 	t.Run("the denial's rule", func(t *testing.T) {
 		var spelled string
@@ -329,6 +331,7 @@ func TestRemediesForForwardedAddresses(t *testing.T) {
 	remedies[[2]string{proxysetting.TrustedGateways, find(t, guide, "Write identities as in `principals`, for example `([^`]+)`")}] = true
 
 	for remedy := range remedies {
-		check(t, Start(t, Options{Manifests: manifests, MeshConfig: meshWithSetting(remedy[0], remedy[1])}), http.StatusOK)
+		remedied := Start(t, Options{Manifests: manifests, MeshConfig: meshWithSetting(remedy[0], remedy[1])})
+		check(t, remedied, http.StatusOK)
 	}
 }

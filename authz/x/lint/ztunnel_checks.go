@@ -48,7 +48,8 @@ func (l *linter) checkZtunnelTrustDomain(p *lintedPolicy, e *istio.Enforcement) 
 				v.suggest(l, findingid.ForeignDomainAtZtunnel, message, domains[0]+"/"+rest)
 			case mayExpand && !l.hasFinding(p, findingid.ForeignDomainAtZtunnel):
 				isListed := func(principal string) bool { return slices.Contains(list, principal) }
-				if missing := slices.DeleteFunc(istio.ExpandAliases([]string{value}, domains), isListed); len(missing) > 0 {
+				missing := slices.DeleteFunc(istio.ExpandAliases([]string{value}, domains), isListed)
+				if len(missing) > 0 {
 					l.reportFinding(p, findingid.ForeignDomainAtZtunnel, field,
 						fmt.Sprintf("at ztunnel, %q also matches %s only since %s", value, quoteList(missing), since),
 						"name your release with --istio, or list each principal in all of the mesh's trust domains")

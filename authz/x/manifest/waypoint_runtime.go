@@ -163,9 +163,8 @@ func compareNames(a, b istio.Object) int {
 func (s *Set) waypointPods(key istio.Object) ([]waypointpod.Pod, error) {
 	sources := s.resources.waypointSources
 	g, running := sources.gateways[key], sources.pods[key]
-	isFromIstio := g != nil && g.IsManaged() && !slices.ContainsFunc(s.Gateways(key.Namespace), func(other *istio.Gateway) bool {
-		return other.Name == key.Name && !other.IsWaypoint()
-	})
+	isOfOtherClass := func(other *istio.Gateway) bool { return other.Name == key.Name && !other.IsWaypoint() }
+	isFromIstio := g != nil && g.IsManaged() && !slices.ContainsFunc(s.Gateways(key.Namespace), isOfOtherClass)
 	if !isFromIstio {
 		return running, nil
 	}

@@ -79,7 +79,8 @@ func (p *migrationPlanner) mayApplyAtZtunnel(set *manifest.Set, policy *istio.Po
 	selector := policy.Spec.GetSelector()
 	isSelectedPod := func(w *istio.Workload) bool { return w.Mode == istio.Ambient && w.IsSelectedBy(selector) }
 	hasSelectedPods := func(s *backedService) bool { return s.selectorCoverage(selector) != selectsNoPods }
-	return slices.ContainsFunc(set.Workloads(p.Namespace), isSelectedPod) || slices.ContainsFunc(p.services, hasSelectedPods)
+	return slices.ContainsFunc(set.Workloads(p.Namespace), isSelectedPod) ||
+		slices.ContainsFunc(p.services, hasSelectedPods)
 }
 
 func (p *migrationPlanner) checkNetworkPolicies(w *istio.Workload) {

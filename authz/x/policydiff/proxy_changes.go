@@ -162,7 +162,8 @@ func (u *Uncompared) addProxyChanges(results []taskResult) {
 			u.Settings = slices.DeleteFunc(u.Settings, isReported)
 		case c.affectsPolicies:
 			u.add("proxy of waypoint "+c.waypoint,
-				fmt.Sprintf("requests to %s move from %s to %s at waypoint %s, and Envoy allows some paths, hosts and forwarded addresses that gowaypoint denies",
+				fmt.Sprintf("requests to %s move from %s to %s at waypoint %s, "+
+					"and Envoy allows some paths, hosts and forwarded addresses that gowaypoint denies",
 					list, c.before, c.after, c.waypoint), content...)
 		case names[reported] == nil:
 			u.Notes = append(u.Notes, c.note(list))

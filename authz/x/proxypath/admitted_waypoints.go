@@ -98,7 +98,8 @@ func (f *pathFinder) casesForEnforcement(service istio.Object, isTargeted bool) 
 func admittedPrincipals(set *manifest.Set, service istio.Object) (all []string) {
 	for _, labels := range set.LikelyPodLabels(service) {
 		pod := &istio.Workload{Namespace: service.Namespace, Labels: labels}
-		for _, p := range set.PoliciesFor(&istio.Target{Version: set.Mesh.Version, RootNamespace: set.RootNamespace(), Workload: pod}) {
+		target := &istio.Target{Version: set.Mesh.Version, RootNamespace: set.RootNamespace(), Workload: pod}
+		for _, p := range set.PoliciesFor(target) {
 			applies := mesh.Selects(p.Spec.GetSelector().GetMatchLabels(), labels)
 			if !applies || p.Spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
 				continue

@@ -168,7 +168,9 @@ type tokenOutcome struct {
 }
 
 // send sends c to the given address, where the demo or a server listens.
-func (c *tokenCall) send(t *testing.T, service, address string, send func(*http.Request) (*http.Response, error)) tokenOutcome {
+func (c *tokenCall) send(
+	t *testing.T, service, address string, send func(*http.Request) (*http.Response, error),
+) tokenOutcome {
 	u := &url.URL{Scheme: "http", Host: address, Path: c.path, RawQuery: strings.Join(c.query, "&")}
 	r := &http.Request{Method: c.method, URL: u, Host: service, Header: c.header.Clone()}
 	r.Header.Set("X-Demo-To", service)

@@ -150,7 +150,8 @@ func (r *contractRun) doApp(action string) error {
 		return errors.Join(r.app.(*net.TCPConn).SetLinger(0), r.app.Close())
 	case action == "reads a reset":
 		_, err := r.app.Read(make([]byte, 1))
-		if _, isStreamReset := errors.AsType[*hbonepeer.ResetError](err); isStreamReset || errors.Is(err, syscall.ECONNRESET) {
+		_, isStreamReset := errors.AsType[*hbonepeer.ResetError](err)
+		if isStreamReset || errors.Is(err, syscall.ECONNRESET) {
 			return nil
 		}
 		return fmt.Errorf("got %v", err) //nolint:errorlint // err may be nil

@@ -41,7 +41,8 @@ func TestPolicyMatching(t *testing.T) {
 		"suffix of the principal":          {[][]string{{`{"principals": [{"suffix": "/sa/waypoint"}]}`}}, true, true},
 		"wildcard inside of the namespace": {[][]string{{`{"namespaces": [{"exact": "de*t"}]}`}}, false, false},
 	} {
-		for action, want := range map[security.Action]bool{security.Action_DENY: c.deny, security.Action_ALLOW: c.allow} {
+		matchesByAction := map[security.Action]bool{security.Action_DENY: c.deny, security.Action_ALLOW: c.allow}
+		for action, want := range matchesByAction {
 			t.Run(name+"/"+action.String(), func(t *testing.T) {
 				connection := ztun.ConnInfoForAuthz{
 					Principal:   strings.TrimPrefix(waypointIdentity, "spiffe://"),
@@ -53,7 +54,8 @@ func TestPolicyMatching(t *testing.T) {
 				if os.Getenv(BinaryEnvVar) == "" {
 					return
 				}
-				if got := realZtunnelAllows(t, localPolicy(action, c.clauses)) == (action == security.Action_ALLOW); got != want {
+				isAllowed := realZtunnelAllows(t, localPolicy(action, c.clauses))
+				if got := isAllowed == (action == security.Action_ALLOW); got != want {
 					t.Errorf("ztunnel matches = %v, want %v", got, want)
 				}
 			})

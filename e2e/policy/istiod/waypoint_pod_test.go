@@ -75,7 +75,8 @@ func TestWaypointPodMatchesIstiod(t *testing.T) {
 				got := set.WaypointRuntime(waypoint)
 				if got.Implementation != wantProxy || !slices.Equal(got.TrustedGateways, wantGateways) {
 					t.Fatalf("seed %d: %s from %s: got %s with %q, want %s with %q; input:\n%s",
-						seed, waypoint, input, got.Implementation, got.TrustedGateways, wantProxy, wantGateways, sources)
+						seed, waypoint, input, got.Implementation, got.TrustedGateways,
+						wantProxy, wantGateways, sources)
 				}
 			}
 			origin, _, _ := strings.Cut(strings.Join(wantGateways, ""), ".")

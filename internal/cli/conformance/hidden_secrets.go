@@ -176,7 +176,8 @@ func (r *RuleResult) verifyHiddenKeys(ctx context.Context, template Request, run
 				wrong, intended := &results[0], &results[1]
 				isAccepted := intended.HTTPStatus != 0 && !intended.isTokenRejected() && !intended.isRateLimited
 				if !isAccepted || !wrong.isTokenRejected() {
-					return fmt.Errorf("%s does not show that it has the secret of the issuer %q: a token that is signed with it got status %d, and a forged one %d",
+					return fmt.Errorf("%s does not show that it has the secret of the issuer %q: "+
+						"a token that is signed with it got status %d, and a forged one %d",
 						replica, set.issuer, intended.HTTPStatus, wrong.HTTPStatus)
 				}
 			}
