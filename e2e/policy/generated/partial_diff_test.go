@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
 // TestDiffOfPartialInput edits a policy so that istiod's configuration decides a request
@@ -25,7 +27,8 @@ func TestDiffOfPartialInput(t *testing.T) {
 		after, request := g.findEffectiveEdit(t, seed)
 		for i := 0; after != nil && i < 20; i++ {
 			omit := g.pickOmissions(before)
-			out, code := runAuthz(omit(before).YAML(), "diff", "-", writeMesh(t, omit(after)))
+			// Without a known release, an edit can also be incomplete because of that.
+			out, code := runAuthz(omit(before).YAML(), "diff", "-", writeMesh(t, omit(after)), "--istio", istio.Newest.String())
 			firstLine, _, _ := strings.Cut(out, "\n")
 			switch {
 			case code == 1:

@@ -197,7 +197,12 @@ func checkTrace(
 	for _, s := range spans {
 		by[s.serviceName+" "+s.Kind().String()] = s
 	}
-	outside, waypoint, inside := by["client Client"], by["waypoint.default Server"], by["backend Server"]
+	// For OpenTelemetry, istiod attributes a waypoint's span to the Service.
+	spanService := name + ".default.svc.cluster.local"
+	if name == "app-zipkin" {
+		spanService = "waypoint.default"
+	}
+	outside, waypoint, inside := by["client Client"], by[spanService+" Server"], by["backend Server"]
 	if outside.Span == (ptrace.Span{}) || waypoint.Span == (ptrace.Span{}) || inside.Span == (ptrace.Span{}) {
 		t.Fatalf("spans = %v, want one each from the client, the waypoint and the backend", by)
 	}
