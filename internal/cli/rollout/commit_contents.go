@@ -89,7 +89,9 @@ func (sn *Snapshot) pinSteps(w waypointRef, steps []KubectlStep) (pins []Kubectl
 	for _, s := range sn.Services {
 		present := sn.effectiveWaypoint(&s)
 		isMoving := !s.isLabeledFor(w) && after.object(s.key()).isLabeledFor(w)
-		canBePinned := present != w && sn.hasGateway(present) && !sn.runsAs(&s, started...)
+		// With a label of its own, the Service would lose the canary of its Namespace.
+		canary, _ := declaredCanary(&s, &sn.Namespace)
+		canBePinned := present != w && sn.hasGateway(present) && canary == noWaypoint && !sn.runsAs(&s, started...)
 		if isMoving && canBePinned {
 			pins = append(pins,
 				labelStep(&s, jsonObject{useWaypointLabel: present.name}),
@@ -97,6 +99,35 @@ func (sn *Snapshot) pinSteps(w waypointRef, steps []KubectlStep) (pins []Kubectl
 		}
 	}
 	return pins
+}
+
+// keepMembersSteps returns the steps that keep Services and pods in the move to w. An
+// account that uses w already may get more traffic types or a first record on the Gateway.
+// Once that is deployed, a label for another waypoint opts out, unless it is recorded as
+// the previous one. See [Snapshot.choosesWaypoint].
+func (sn *Snapshot) keepMembersSteps(w waypointRef, steps []KubectlStep) (records []KubectlStep) {
+	after := sn.objectsAfter(steps)
+	if after[w.key()] == nil {
+		return nil
+	}
+	objects := sn.objects()
+	objects[w.key()] = after[w.key()]
+	prepared := sn.withObjects(objects)
+
+	for _, account := range prepared.accountsOf(w) {
+		for _, o := range prepared.membersOf(w, account).optedOut {
+			if !after.object(o.key()).isLabeledFor(w) {
+				continue
+			}
+			record := jsonObject{previousWaypointAnnotation: o.Metadata.Labels[useWaypointLabel]}
+			if o.Kind == "Service" {
+				records = append(records, annotateStep(o, record))
+			} else if owner, path, err := sn.findPodTemplate(o); err == nil { // the plan has found it
+				records = append(records, patchStep(owner, nestJSONUnderPath(path, jsonObject{"annotations": record})))
+			}
+		}
+	}
+	return records
 }
 
 // isPinned reports whether the waypoint label of o only keeps it in place until its move.

@@ -83,7 +83,8 @@ func (sn *Snapshot) NextCommit(waypoint string, steps []KubectlStep) *Commit {
 	switch {
 	case needsPreparation:
 		commit.Purpose = []string{"It prepares waypoint " + w.String() + ", and moves no traffic."}
-		commit.Edits = append(preparations, ManifestChanges(sn.pinSteps(w, steps))...)
+		members := slices.Concat(sn.pinSteps(w, steps), sn.keepMembersSteps(w, steps))
+		commit.Edits = append(preparations, ManifestChanges(members)...)
 		if changesGateway {
 			commit.setGateway(gateway)
 			commit.Notes = sn.adoptionNotes(w)

@@ -207,6 +207,45 @@ func TestCommitsMovePodsThatNameTheirWaypoint(t *testing.T) {
 	}
 }
 
+func TestCommitsAddTrafficType(t *testing.T) {
+	for _, first := range []string{"service", "workload"} {
+		t.Run(first, func(t *testing.T) {
+			c := newCommitCase(t, flux, "services", getAtService)
+			c.write(flux, "label Gateway shop/waypoint istio.io/waypoint-for=all")
+			c.write(flux, "patch Deployment shop/cart {spec: {template: {metadata: {labels: {istio.io/use-waypoint: waypoint}}}}}")
+			c.sync()
+			expectWaypoint := func(want string) {
+				t.Helper()
+				for _, key := range []string{"Service shop/cart", "Pod shop/cart-0"} {
+					if got := c.live.object(key).Metadata.Labels[useWaypointLabel]; got != want {
+						t.Errorf("%s uses waypoint %q, want %s", key, got, want)
+					}
+				}
+			}
+
+			c.followCommits("apply own cart - "+first, "1.31.0")
+			c.followCommits("apply own cart - all", "1.31.0")
+			expectWaypoint("own")
+			c.followCommits("canary own cart 0", "1.31.0")
+			expectWaypoint("waypoint")
+		})
+	}
+}
+
+func TestFirstCommitKeepsInheritedCanary(t *testing.T) {
+	c := newCommitCase(t, flux, "namespace", getAtService)
+	c.writeGateway(flux, "other")
+	c.write(flux, "label Namespace /shop %s=other", canaryLabel)
+	c.write(flux, "annotate Namespace /shop %s=100", canaryWeightAnnotation)
+	c.sync()
+
+	c.commitAndDeploy(flux, "own", c.nextCommit("apply own cart -", "1.31.0"))
+	canary, weight := declaredCanary(c.live.object("Service shop/cart"), c.live.object("Namespace /shop"))
+	if canary.name != "other" || weight != "100" {
+		t.Errorf("the Service has the canary %q with weight %s, want other with 100", canary.name, weight)
+	}
+}
+
 func TestCommitsCatchUpWithCluster(t *testing.T) {
 	for _, tool := range allTools {
 		t.Run(tool.name, func(t *testing.T) {
