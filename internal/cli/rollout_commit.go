@@ -20,7 +20,10 @@ func (f *rolloutFlags) printNextCommit(c *cobra.Command, state *rollout.Snapshot
 	// Users redirect the output to the Gateway's file, which the shell has emptied by now.
 	// After an error, that file must still have the Gateway, and no part of the commit.
 	gateway := state.GatewayManifest(p.waypoint)
-	defer func() { fmt.Fprint(c.OutOrStdout(), gateway) }()
+	defer func() {
+		fmt.Fprint(c.OutOrStdout(), gateway)
+		f.printedGateway = gateway != ""
+	}()
 	if f.runCommands {
 		return usageError{errors.New(`--yes cannot be combined with "-o yaml", which changes nothing`)}
 	}
@@ -32,6 +35,7 @@ func (f *rolloutFlags) printNextCommit(c *cobra.Command, state *rollout.Snapshot
 	global, steps := state.PlanForOtherClusters(p.waypoint, p.steps)
 	commit := state.NextCommit(p.waypoint, steps)
 	global.AddTo(&commit.Effects, f.otherClustersPrepared)
+	printComments(log, "plan: ", state.Summary(p.waypoint, steps))
 	if err := f.checkSafety(log, &commit.Effects); err != nil {
 		return err
 	}
@@ -42,6 +46,21 @@ func (f *rolloutFlags) printNextCommit(c *cobra.Command, state *rollout.Snapshot
 	gateway = commit.Gateway
 	printCommit(log, commit, slices.Concat(commit.Notes, rollout.RestartNotes(steps), p.notes))
 	return nil
+}
+
+// explainEmptyOutput makes c extend an error under "-o yaml" if it has printed no Gateway,
+// for example because it cannot read the cluster. A commit of the emptied file would remove
+// the Gateway from every cluster that is created later.
+func (f *rolloutFlags) explainEmptyOutput(c *cobra.Command) *cobra.Command {
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		err := run(c, args)
+		if err != nil && f.output == "yaml" && !f.printedGateway {
+			return fmt.Errorf("%w\nStandard output is empty. If you have redirected it to a manifest, restore that file", err)
+		}
+		return err
+	}
+	return c
 }
 
 // printCommit prints everything about commit but its Gateway.

@@ -53,3 +53,29 @@ func TestYAMLOutputAlwaysHasGateway(t *testing.T) {
 		}
 	}
 }
+
+func TestYAMLOutputExplainsMissingGateway(t *testing.T) {
+	for _, c := range []struct {
+		flags   string
+		isEmpty bool
+	}{
+		{"--service-account crat", true},
+		{"--service-account cart --canary 150%", true},
+		{"--service-account cart --timeout 0s", true},
+		{"--service-account cart --yes", false},
+	} {
+		stdout, _, err := applyWithYAML(t, c.flags)
+		if err == nil || (stdout == "") != c.isEmpty || strings.Contains(err.Error(), "restore that file") != c.isEmpty {
+			t.Errorf("%s: got error %v and the output %q, want empty output and advice = %v", c.flags, err, stdout, c.isEmpty)
+		}
+	}
+}
+
+func TestYAMLOutputStartsWithWholePlan(t *testing.T) {
+	_, stderr, err := applyWithYAML(t, "--service-account cart --image a/new")
+	const want = "# plan: update Gateway shop/cart-waypoint\n" +
+		"# plan: move Service cart from no waypoint to waypoint shop/cart-waypoint\n"
+	if err != nil || !strings.HasPrefix(stderr, want) {
+		t.Errorf("got error %v and:\n%s\nwant this first:\n%s", err, stderr, want)
+	}
+}
