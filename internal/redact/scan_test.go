@@ -79,6 +79,9 @@ func BenchmarkCraftedPaths(b *testing.B) {
 		"labels":     strings.Repeat("/key=a-b-c-d-e-f-g-h", size/20),
 		"keys":       strings.Repeat("/key=a", size/6),
 		"long key":   "/ab_key=" + strings.Repeat("abcdef-", size/7),
+		"phrases":    "/s?q=" + strings.Repeat("a+bearer+", size/9),
+		"schemes":    "/s?q=" + strings.Repeat("a+bearer%20b+bearer+", size/20),
+		"near URLs":  strings.Repeat("/a:/b@c", size/7),
 		"segments":   strings.Repeat("/a_key=1", size/8),
 	} {
 		b.Run(name, func(b *testing.B) {
