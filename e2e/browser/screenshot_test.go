@@ -22,7 +22,7 @@ func TestScreenshot(t *testing.T) {
 	t.Setenv("PATH", filepath.Dir(os.Getenv("WAYPOINT_BINARY"))+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	d := startDemo(t, "--traffic")
 	ctx, scriptErrors := startBrowser(t)
-	runActions(ctx, t, chromedp.EmulateViewport(1280, 1440), emulateColorScheme("light"), chromedp.Navigate(d.adminURL))
+	runActions(ctx, t, chromedp.EmulateViewport(1280, 1520), emulateColorScheme("light"), chromedp.Navigate(d.adminURL))
 	if *screenshotFile != "" {
 		time.Sleep(90 * time.Second) // fills the sparklines
 	}
