@@ -62,8 +62,8 @@ func (r *Report) tokenSection() (string, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, `%s
 The request has an RS256 token with 20 claims. Five ALLOW policies test its method, path, principal, issuer and groups,
-and one DENY policy tests its groups. A RequestAuthentication checks the issuer and the audience, and copies a claim to a
-header; cedar-go does none of that. The first request with a token also pays for its signature.
+and one DENY policy tests its groups. A RequestAuthentication checks the issuer and the audience, and copies a claim to
+a header; cedar-go does none of that. The first request with a token also pays for its signature.
 
 Measured at commit %s on %s; %s, initial load average %s.
 To measure only this section, run %s.
