@@ -35,12 +35,12 @@ var (
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
 
 // randomPolicies returns policies, and a RequestAuthentication that fills x-role.
-func randomPolicies(r *rand.Rand) string {
+func randomPolicies(t *testing.T, r *rand.Rand) string {
 	const onCart = `targetRefs: [{kind: Service, group: "", name: cart}], `
 	onGateway := "targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: " + pick(r, "own", "other") + "}], "
 	onPods := "selector: {matchLabels: {app: " + pick(r, "cart", "cart", "db") + "}}, "
 	text := "{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: login, namespace: shop}, spec: {" + onCart +
-		`jwtRules: [{issuer: a, jwksUri: "https://login.example/keys", outputClaimToHeaders: [{header: X-Role, claim: role}]}]}}` + "\n"
+		"jwtRules: [" + inlineRule(t, "a", ", outputClaimToHeaders: [{header: X-Role, claim: role}]") + "]}}\n"
 	for i := range 1 + r.IntN(4) {
 		attachment := pick(r, onCart, onCart, onGateway, onPods, "")
 		if i == 0 {
@@ -70,17 +70,22 @@ func randomPolicies(r *rand.Rand) string {
 // A meshCall holds all facts about a request.
 type meshCall struct {
 	client, path, role, forgedRole string // without a role, there is no token
+	token                          string // has the result of claims
 	forwardedFor                   netip.Addr
 }
 
-func randomCall(r *rand.Rand) meshCall {
-	return meshCall{
+func randomCall(t *testing.T, r *rand.Rand) meshCall {
+	c := meshCall{
 		client:       "spiffe://" + meshDomain + pick(r, "/ns/web/sa/front", "/ns/dev/sa/a"),
 		path:         pick(r, "/cart", "/admin", "/Admin/"),
 		role:         pick(r, "", "admin", "guest"),
 		forgedRole:   pick(r, "", "admin"),
 		forwardedFor: pick(r, netip.Addr{}, netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("198.51.100.7")),
 	}
+	if c.role != "" {
+		c.token = signed(t, `{"iss": "a", "sub": "b", "role": "`+c.role+`"}`)
+	}
+	return c
 }
 
 func (c *meshCall) claims() map[string]any {
@@ -155,6 +160,9 @@ func (c *meshCall) servedWith(options int, chain authz.Chain) bool {
 	if c.forwardedFor.IsValid() {
 		r.Header.Set("X-Forwarded-For", c.forwardedFor.String())
 	}
+	if c.token != "" {
+		r.Header.Set("Authorization", "Bearer "+c.token)
+	}
 	if c.forgedRole != "" {
 		r.Header.Set("X-Role", c.forgedRole)
 	}
@@ -170,7 +178,7 @@ func TestMiddlewareIsNeverLooserThanMesh(t *testing.T) {
 	served := 0
 	for seed := range testutil.Scaled[uint64](200) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		policies := randomPolicies(r)
+		policies := randomPolicies(t, r)
 		set := testutil.Must(manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(policies)}}, manifest.Options{}))
 		compile := func(target istio.Target) authz.Chain {
 			target.TrustDomains = []string{meshDomain}
@@ -181,7 +189,7 @@ func TestMiddlewareIsNeverLooserThanMesh(t *testing.T) {
 			Objects: []istio.Object{{Kind: "Service", Namespace: "shop", Name: "cart"}},
 		})
 		atPod := compile(istio.Target{Workload: &istio.Workload{Namespace: "shop", Labels: map[string]string{"app": "cart"}, Mode: istio.HasSidecar}})
-		calls := []meshCall{randomCall(r), randomCall(r), randomCall(r), randomCall(r)}
+		calls := []meshCall{randomCall(t, r), randomCall(t, r), randomCall(t, r), randomCall(t, r)}
 		for loadOptions := range withPort {
 			chain, err := loadWith(loadOptions, policies)
 			if err != nil {
