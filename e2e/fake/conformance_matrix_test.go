@@ -141,15 +141,3 @@ func runMatrix(t *testing.T, binary, release string) string {
 	}
 	return string(out)
 }
-
-// prepareForConformance lets "waypoint conformance" send requests through the
-// waypoint of m. It returns a file with the certificate and the key of the mesh's CA.
-func prepareForConformance(t *testing.T, m *Mesh) string {
-	if m.envoy != nil { // connect from the address that a port forward has
-		route := exec.CommandContext(t.Context(), "ip", "route", "add", "local", waypointIP, "dev", "lo", "src", "127.0.0.1")
-		testutil.NoError(t, route.Run())
-	}
-	ca := filepath.Join(t.TempDir(), "ca.pem")
-	testutil.WriteFile(t, ca, string(m.ca.RootPEM)+string(testutil.Must(m.ca.KeyPEM())))
-	return ca
-}

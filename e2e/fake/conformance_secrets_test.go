@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -67,4 +68,16 @@ func TestConformanceOfHiddenSecret(t *testing.T) {
 			t.Errorf("%s: the report has a token or the secret:\n%s", c.name, out)
 		}
 	}
+}
+
+// prepareForConformance lets "waypoint conformance" send requests through the
+// waypoint of m. It returns a file with the certificate and the key of the mesh's CA.
+func prepareForConformance(t *testing.T, m *Mesh) string {
+	if m.envoy != nil { // connect from the address that a port forward has
+		route := exec.CommandContext(t.Context(), "ip", "route", "add", "local", waypointIP, "dev", "lo", "src", "127.0.0.1")
+		testutil.NoError(t, route.Run())
+	}
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	testutil.WriteFile(t, ca, string(m.ca.RootPEM)+string(testutil.Must(m.ca.KeyPEM())))
+	return ca
 }
