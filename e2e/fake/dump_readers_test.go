@@ -2,6 +2,7 @@ package fake
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -112,20 +113,25 @@ func TestPreflightChecksPluginsInOwnDump(t *testing.T) {
 		m.Istiod.Apply("{apiVersion: extensions.istio.io/v1alpha1, kind: WasmPlugin, metadata: {name: p}, spec: {" +
 			"url: 'oci://gowaypoint.invalid/" + c.filter + "', targetRefs: [{kind: Service, group: '', name: echo}], " + c.spec + "}}")
 		m.waitForStableConfig()
-		text := fetchConfigDump(t, url)
-		if bytes.Contains(text, []byte("SECRET")) {
-			t.Errorf("%s: the dump has the secret", c.name)
-		}
-		dump, err := preflight.ReadConfigDump(bytes.NewReader(text))
-		testutil.NoError(t, err)
-		result, err := preflight.Check(dump, testExtensions)
-		testutil.NoError(t, err)
-		var findings int
-		for _, service := range result.Services {
-			findings += len(service.Findings)
-		}
-		if report := result.Text(); (findings > 0) != (c.wantFinding != "") || !strings.Contains(report, c.wantFinding) {
-			t.Errorf("%s: got %d findings, want one only for %q:\n%s", c.name, findings, c.wantFinding, report)
-		}
+		// A busy istiod may not have pushed the plugin yet.
+		testutil.Eventually(t, c.name, func() error {
+			text := fetchConfigDump(t, url)
+			if bytes.Contains(text, []byte("SECRET")) {
+				t.Errorf("%s: the dump has the secret", c.name)
+			}
+			dump, err := preflight.ReadConfigDump(bytes.NewReader(text))
+			testutil.NoError(t, err)
+			result, err := preflight.Check(dump, testExtensions)
+			testutil.NoError(t, err)
+			var findings int
+			for _, service := range result.Services {
+				findings += len(service.Findings)
+			}
+			report := result.Text()
+			if (findings > 0) != (c.wantFinding != "") || !strings.Contains(report, c.wantFinding) {
+				return fmt.Errorf("got %d findings, want one only for %q:\n%s", findings, c.wantFinding, report)
+			}
+			return nil
+		})
 	}
 }
