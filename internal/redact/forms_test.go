@@ -22,7 +22,8 @@ func TestPathsHideCredentialForms(t *testing.T) {
 		"/get/https://ann:s3%2Fcret@db":            "/get/https://(redacted)%2F(redacted)@db",
 		"/get/https%3A%2F%2Fann%3As3cret%40db%2Fx": "/get/https%3A%2F%2F(redacted)%40db%2Fx",
 	} {
-		for _, mask := range []func(string) string{Path, MaskPath, func(s string) string { return MaskCredentials(s) }} {
+		maskCredentials := func(s string) string { return MaskCredentials(s) }
+		for _, mask := range []func(string) string{Path, MaskPath, maskCredentials} {
 			if got := mask(path); got != want || mask(got) != want {
 				t.Errorf("%s becomes %s and then %s, want %s", path, got, mask(got), want)
 			}

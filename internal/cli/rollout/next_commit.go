@@ -84,7 +84,7 @@ func (sn *Snapshot) NextCommit(waypoint string, steps []KubectlStep) *Commit {
 	case needsPreparation:
 		commit.Purpose = []string{"It prepares waypoint " + w.String() + ", and moves no traffic."}
 		members := slices.Concat(sn.pinSteps(w, steps), sn.keepMembersSteps(w, steps))
-		commit.Edits = append(preparations, ManifestChanges(members)...)
+		commit.Edits = slices.Concat(preparations, ManifestChanges(members))
 		if changesGateway {
 			commit.setGateway(gateway)
 			commit.Notes = sn.adoptionNotes(w)

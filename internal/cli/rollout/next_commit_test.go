@@ -67,7 +67,8 @@ func (c *commitCase) followCommits(command, version string) (commits []*Commit) 
 		c.expectSameDecisions("the commit, in an empty cluster", c.repository, c.inEmptyCluster())
 		commits = append(commits, commit)
 		if words[0] == "apply" {
-			words = append(append(words, "-")[:5], "-")
+			words = append(words, "-")
+			words = append(words[:5], "-")
 		}
 	}
 }
