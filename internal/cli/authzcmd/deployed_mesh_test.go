@@ -51,6 +51,7 @@ func TestDeployedManifestsAreEvaluated(t *testing.T) {
 	}
 	meshWide := filesFromManifests(shopNamespaceYAML(""), serviceYAML("cart", ""), cartDeploymentYAML(""),
 		"---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: nothing, namespace: istio-system}, spec: {}}\n")
+	emptySelector := filesFromManifests(strings.Replace(meshWide["m.yaml"], "istio-system}, spec: {}", "istio-system}, spec: {selector: {matchLabels: {}}}", 1))
 	unlabeled := filesFromManifests(shopNamespaceYAML(""), serviceYAML("cart", ""), cartDeploymentYAML(""),
 		policyYAML("p", cartSelector+onlyFront))
 	runCommandCases(t, []commandCase{
@@ -83,6 +84,7 @@ func TestDeployedManifestsAreEvaluated(t *testing.T) {
 		{"Namespace without labels", unlabeled, "check ." + checkAdmin, exitError, "labeled for sidecars: DENY"},
 		{"Namespace labeled by kubectl", unlabeled, "check . --pods sidecar" + checkAdmin, exitDenied, "shop/p"},
 		{"mesh-wide policy, and no Namespace has labels", meshWide, "check ." + checkAdmin, exitError, "ambient mode: DENY"},
+		{"mesh-wide policy with an empty selector", emptySelector, "check . --pods ambient" + checkAdmin, exitDenied, "istio-system/nothing"},
 		{"mesh-wide policy with --pods", meshWide, "check . --pods ambient" + checkAdmin, exitDenied, "istio-system/nothing"},
 		{"policy added to a Namespace without labels", diffInputFiles(unlabeled["m.yaml"],
 			policyYAML("deny", cartSelector+denyAllSpec)), "diff a.yaml b.yaml", exitDenied, "DEPENDS"},
