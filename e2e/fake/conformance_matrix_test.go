@@ -32,13 +32,13 @@ spec: {containers: [{name: app, image: echo, ports: [{containerPort: 8080}]}]}
 status: {podIP: 10.244.0.77}
 `
 
-const matrixPageIntro = `# Policy conformance results
+// matrixResultsMarker starts the generated part of the page about conformance checks.
+const matrixResultsMarker = "<!-- The rest of this page is generated."
 
-<!-- Generated. To update it, run: go test -C e2e -tags grpcnotrace,envoy ./fake -run TestConformanceMatrix -update -->
+const matrixResultsIntro = matrixResultsMarker + `
+To update it, run: go test -C e2e -tags grpcnotrace,envoy ./fake -run TestConformanceMatrix -update -->
 
-These are the results of the
-[conformance matrix](../guides/verify-policy-enforcement.md#test-a-waypoint-implementation).
-Both proxies got their configuration from istiod's own code, in the [newest supported version](features.md).
+Both proxies ran the matrix with configuration from istiod's own code, in the [newest supported version](features.md).
 Envoy ran without Istio's own filters.
 
 **gowaypoint and Envoy both pass.** On every port, the loaded rules were proved to equal the policies, and the proxy
@@ -84,9 +84,11 @@ func TestConformanceMatrix(t *testing.T) {
 			features = append(features, r.Name)
 		}
 	}
-	page := matrixPageIntro + strings.Join(features, "; ") + ".\n\nIts requests use these protocols: " +
+	const page = "../../docs/reference/conformance-checks.md"
+	prose, _, _ := strings.Cut(testutil.ReadFile(t, page), matrixResultsMarker)
+	results := matrixResultsIntro + strings.Join(features, "; ") + ".\n\nIts requests use these protocols: " +
 		strings.Join(protocols, ", ") + ".\n\n" + conformance.MatrixOmissions + "\n"
-	golden.Check(t, "../../docs/reference/conformance-results.md", page)
+	golden.Check(t, page, prose+results)
 }
 
 func checkMatrixReport(t *testing.T, proxy, text string) []*conformance.Row {
