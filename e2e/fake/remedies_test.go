@@ -221,7 +221,7 @@ func TestRemediesForEscapedNames(t *testing.T) {
 		checkRemedy(t, Start(t, Options{Manifests: spelled}), http.StatusForbidden)
 	})
 
-	guide := testutil.ReadFile(t, "../../docs/guides/security.md")
+	guide := testutil.ReadFile(t, "../../docs/guides/unexpected-403.md")
 	gitlab, npm := escapedNameCases[0], escapedNameCases[2]
 	for name, o := range map[string]Options{
 		"the manual's setting": {
@@ -327,7 +327,7 @@ func TestRemediesForForwardedAddresses(t *testing.T) {
 		action := result.Services[i].Findings[0].Action
 		remedies[[2]string{find(t, action, `your other gateways in (\w+)`), find(t, action, `list (\S+) and`)}] = true
 	}
-	guide := testutil.ReadFile(t, "../../docs/guides/security.md")
+	guide := testutil.ReadFile(t, "../../docs/guides/unexpected-403.md")
 	remedies[[2]string{proxysetting.TrustedGateways, find(t, guide, "Write identities as in `principals`, for example `([^`]+)`")}] = true
 
 	for remedy := range remedies {

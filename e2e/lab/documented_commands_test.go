@@ -51,6 +51,8 @@ var skippedDocCommands = map[string]string{
 
 	"kubectl label service cart cart-v1 ": "the tutorial has neither cart-v1 nor an ingress gateway",
 
+	"kubectl logs -n shop deploy/waypoint | grep 'request denied'": "the tutorial runs it just after a denial",
+
 	"waypoint switch ":                   "testSwitchCommand runs it with a real Envoy and a local image",
 	"kubectl create clusterrolebinding ": "testSwitchCommand runs it",
 	"waypoint canary ":                   "see waypoint apply",

@@ -165,10 +165,10 @@ func (s *settingsTest) applyAddressPolicies(ctx context.Context, t *testing.T, i
 	}
 }
 
-// applyDocumentedGateway applies the manifest in docs/guides/upgrade.md. As the guide says, it
-// adds the settings before it changes the image.
+// applyDocumentedGateway applies the manifest in docs/guides/unexpected-403.md. As the guide
+// says, it adds the settings before it changes the image.
 func (s *settingsTest) applyDocumentedGateway(ctx context.Context, t *testing.T) {
-	manifest := docManifestPattern.FindStringSubmatch(testutil.ReadFile(t, "../../docs/guides/upgrade.md"))
+	manifest := docManifestPattern.FindStringSubmatch(testutil.ReadFile(t, "../../docs/guides/unexpected-403.md"))
 	if manifest == nil {
 		t.Fatal("the guide has no manifest")
 	}

@@ -11,7 +11,7 @@ import (
 // between Envoy and gowaypoint, which decide some odd requests differently. That is never
 // unsafe, because a return to Envoy is the way out of trouble with gowaypoint.
 
-const proxyDifferencesURL = "https://github.com/gowaypoint/gowaypoint/blob/main/docs/concepts/policy-enforcement.md#envoy-or-gowaypoint"
+const proxyDifferencesURL = guidesURL + "unexpected-403.md"
 
 // noteProxyChange records that the Gateway next runs another proxy than old, whose
 // traffic it gets.

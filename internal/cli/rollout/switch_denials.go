@@ -23,7 +23,7 @@ import (
 // round, it sees a request that is sent every 20 seconds.
 const sparseRounds = 8
 
-const settingsGuideURL = guidesURL + "upgrade.md#list-gateways-and-escaped-slashes"
+const settingsGuideURL = guidesURL + "unexpected-403.md#list-gateways-and-escaped-slashes"
 
 // maxDenialsShown limits the error message of a switch that they undo.
 const maxDenialsShown = 5
