@@ -34,6 +34,59 @@
 //     edit that changes the decision for a request to the same name and port. If it is
 //     capped, it still omits some combinations of an edited rule with others.
 //
+// # Missing objects
+//
+// Files may lack objects that another team manages. Unless the input comes from a cluster,
+// three rules keep such a gap from hiding a change.
+//
+// A proxy that has a rule about tokens, but no RequestAuthentication, is assumed to verify
+// them. Nothing is assumed for a destination whose JWT rules are edited, or if the
+// assumption would hide a change (assumed_tokens.go).
+//
+// If the input does not say which waypoint a Service uses, the comparison also tries those
+// that the pods' ALLOW policies list in principals or serviceAccounts. The commands check
+// and explain try them only if the Namespace is missing and a policy targets the Service.
+// The report therefore warns when they may need --waypoint to reproduce a change.
+//
+// If stage 3 finds no change, it is repeated with only the policies and the ports of the
+// Services (policies_alone.go). A request that this comparison newly allows at a waypoint
+// always counts, because the waypoint may serve Services that are not in the input. One that
+// it newly denies there is ignored if all of these are true:
+//
+//   - The input has the Gateway, and the labels of the Services that use it.
+//   - No policy of their pods denies the waypoint.
+//   - The client does not bypass the waypoint.
+//
+// A default deny, or another port in a DENY rule, thus needs no review.
+//
+// # Edits to other resources
+//
+// A policy can depend on its provider, the trusted hops, the trust domains, the certificate
+// authorities, the root namespace, the discovery selectors, and its gateway's class or TLS
+// mode. A change of such a setting is an uncompared edit (setting_dependencies.go). So are:
+//
+//   - Turning off httpsRedirect on a plain HTTP server of a gateway that has a policy. A new
+//     server that only redirects is just named.
+//   - A change of GOWAYPOINT_TRUSTED_GATEWAYS, if a rule tests forwarded addresses or a
+//     gateway's headers, and the waypoint does not run Envoy.
+//   - A change of a Service's entry in GOWAYPOINT_KEEP_ESCAPED_SLASHES, if a rule tests
+//     paths, and the waypoint does not run Envoy.
+//   - A return to Envoy, through a waypoint's image or a Service's label, if a rule tests
+//     paths, hosts or forwarded addresses. Without such a rule, it is just named.
+//
+// The search for detours assumes that a rewrite with a regular expression can produce any
+// path, and that a gRPC, TCP, TLS or delegating route matches any request. A deleted
+// ServiceEntry is still compared, because its hosts may stay reachable.
+//
+// An edit lifts a restriction in these cases:
+//
+//   - A DENY or CUSTOM rule on paths or hosts matches fewer requests on the Service's ports.
+//   - An ALLOW rule loses a value of notPaths or notHosts.
+//   - A new ALLOW of a suffix lacks a value that another rule has in notPaths.
+//
+// A value that a remaining DENY rule covers does not count. The edit is uncompared if the
+// report has no change for the value, although the rule's clients may send some other request.
+//
 // # Single requests
 //
 // An [EditFinder] says whether an edit can concern one request of a log. It shares the
