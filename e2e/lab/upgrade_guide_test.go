@@ -38,8 +38,10 @@ func (mt *meshTest) testUpgradeGuide(ctx context.Context, t *testing.T) {
 	for _, tag := range []string{installedVersion, version} {
 		t.Cleanup(mt.PodRunner.AddImage(documentedRepository+":"+tag, defaultImages()[WaypointImage]))
 	}
-	preflight := documentedLine(t, guide, "waypoint preflight ")
-	status := documentedLine(t, guide, "waypoint status ")
+	// The guide starts with the rollback, which has some of the same commands.
+	rollback, steps, _ := strings.Cut(guide, "\n## Before you upgrade\n")
+	preflight := documentedLine(t, steps, "waypoint preflight ")
+	status := documentedLine(t, steps, "waypoint status ")
 
 	t.Run("switch", func(t *testing.T) {
 		u := mt.startUpgradeTest(ctx, t, "upgrade-switch", "")
@@ -49,12 +51,11 @@ func (mt *meshTest) testUpgradeGuide(ctx context.Context, t *testing.T) {
 		u.follow(ctx, t, "kubectl label namespace shop istio.io/use-waypoint=waypoint", "")
 		u.expectBuild(ctx, t, status, installedVersion)
 
-		upgrade := documentedLine(t, guide, "waypoint switch ")
+		upgrade := documentedLine(t, steps, "waypoint switch ")
 		u.follow(ctx, t, preflight, version)
 		u.follow(ctx, t, upgrade, version)
 		u.expectBuild(ctx, t, status, version)
 
-		_, rollback, _ := strings.Cut(guide, "\n## Roll back\n")
 		out := u.follow(ctx, t, documentedLine(t, rollback, "waypoint switch "), "")
 		if strings.Contains(out, "watching the traffic of waypoint") {
 			t.Error("the rollback watched the traffic, want it to act at once")
