@@ -1,6 +1,6 @@
 // Package rollout implements the commands that check or change the waypoints of a
 // cluster: status, apply, canary, delete and switch. The manual's page on rollout
-// checks has their rules for users.
+// checks has the steps for users, and the limits of the checks.
 //
 // # How a command moves traffic
 //
@@ -58,17 +58,107 @@
 //     A tally has the counters of a flow, and a finding says whether it got worse. A
 //     doubt makes the result "not verified", but undoes nothing.
 //
-// # Details of the checks
+// The remaining sections have the rules of thumb. The manual omits them, because a
+// command that applies one prints its reason and its fix.
 //
-// These rules are not in the manual:
+// # Rules for holds
+//
+// A hold stops a restart or a move (held_pods.go), with these exceptions:
+//   - The pod is not ready, or no client can connect to it.
+//   - The plan undoes a stuck rollout by returning to the image that the pod runs.
+//   - The plan is "switch --revert", and the pod already fails closed.
+//   - The Service that moves is not the held one. A hold for a DestinationRule of a
+//     host outside the waypoint stops every move, because any route may lead there.
+//
+// # Rules for a plan
+//
 //   - A plan may leave a waypoint unused, although status rejects that.
+//   - A plan is unsafe if it restores a RequestAuthentication that allows more, or
+//     if a server that the waypoint calls admits only the old waypoint.
+//   - A plan is unsafe if a manifest lacks the new waypoint's principal, or if a
+//     Service's manifest names the waypoint that the plan deletes.
+//   - A deletion is unsafe if the users of a shared waypoint cannot be found, or if
+//     the Secrets of a Helm 3 release cannot be read.
 //   - When a plan reconnects a Service that no client can reach, a DENY rule for
 //     its pods still counts as a denial to preserve, unless the rule only
 //     excludes clients, as with notPrincipals.
-//   - The annotation gowaypoint.io/service-accounts records a Gateway's accounts.
-//     Adding it to an existing Gateway restarts the waypoint.
-//   - A pod's held requests do not stop a restart if the pod is not ready, or if
-//     no client can connect to it.
-//   - After a switch, denied requests that no client sent again are listed as not
-//     checked, even if the result is verified.
+//   - Reconnecting a Service is also unsafe if a sibling has a policy that it
+//     lacks, because clients could use the Service to avoid that policy.
+//
+// Planning fails, even with --force, in these cases (retarget_policies.go):
+//   - A policy already has Istio's maximum of 16 targetRefs.
+//   - A NetworkPolicy selects the old waypoint, and none selects the new one.
+//   - The Service's labels name a waypoint in another namespace.
+//   - The user may not list extensions or NetworkPolicies, or may not patch what
+//     targets the old Gateway.
+//
+// # Rules for commits
+//
+// The manual has the four usual commits. They vary as follows (commit_contents.go):
+//   - If the Service has no waypoint yet, or Istio is older than 1.31, one commit of
+//     the label replaces those of the canary.
+//   - With --for all, the labels of the pod templates are in the second commit.
+//   - If a waypoint that is in use gains a traffic type, the first commit records the
+//     present label of the Services or pod templates that will follow.
+//   - A Service that inherits a canary from its Namespace gets no label in the first
+//     commit, because it would lose that canary.
+//   - If a route's backend stays behind, a further commit precedes the third. It
+//     restarts the waypoint with the annotation gowaypoint.io/restarted-for.
+//
+// # Rules for the traffic after a move
+//
+// The first rule that matches a failure at the new waypoint applies (verify.go):
+//
+//  1. The move is kept, but not verified, if the old waypoint had failures with the
+//     same cause, and their share grew by at most 25 percentage points. Only
+//     gowaypoint reports causes. This rule does not apply to no_service.
+//  2. The move is undone if any request fails with endpoint_denied.
+//  3. It is undone if a tenth of a Service's requests fail with another cause that
+//     depends on the waypoint's identity, network access or configuration.
+//  4. At a Service's first waypoint, it is also undone if a tenth of the requests
+//     fail with a protocol error, such as the use of HTTP/1.0.
+//
+// # Rules for a switch
+//
+// A switch is undone in these cases (switch_traffic.go and switch_flow.go):
+//   - In two samples, a service account's share of unsuccessful requests exceeds
+//     twice its old value plus one percentage point, or rises by over five points.
+//   - All steady traffic stops, other than that of Services whose canary lets their
+//     clients reconnect to another waypoint.
+//   - A request fails with refused_config, with overload, with an extension's error,
+//     or because of malformed HTTP that Envoy forwards.
+//   - A setting would lift a denial (switch_denials.go).
+//
+// The last rule does not apply if the old pods have ever denied the same caller's
+// forwarded address, or an escaped slash for the same Service. If the old pods run
+// gowaypoint and cannot be read, such a denial is only a doubt. A request that would be
+// denied even with the setting only counts toward its client's share. The watch takes
+// at least eight samples if the old pods may lack the stricter rules, and a policy has
+// a path template or tests the forwarded address.
+//
+// A switch is kept, but not verified, if a client's 401s, 403s or denied gRPC calls stop
+// or clearly fall, if an active client falls silent, or if a failure's cause is unclear.
+// Denied requests that no client sent again are listed as not checked, even if the
+// result is verified.
+//
+// # Rules for the warnings of status
+//
+// Status warns about a destination whose pods would deny an unknown client, if the
+// waypoint lets that client through (status_open_destinations.go). Dry runs aside, these
+// policies at the waypoint end the warning:
+//   - Any ALLOW policy for the destination, because it states who is meant to get in.
+//     If one has no rules, the destination is meant to be closed, so it is still tested.
+//   - DENY policies that deny the client on every port, including TCP ports.
+//   - A CUSTOM policy, for the ports on which it sends the request to its provider.
+//
+// A stray fails status only if it harms a client. It is just a warning in these cases,
+// because it may have been left out on purpose (status_account.go):
+//   - It is a workload with neither ports nor a Service.
+//   - It is a headless Service that apply left out, and an ordinary Service has the
+//     same selector.
+//   - The Gateway lacks the annotation gowaypoint.io/service-accounts, which records
+//     its accounts.
+//
+// A Service that reaches a sibling's pod port without that sibling's policy is only a
+// warning too (status_siblings.go).
 package rollout
