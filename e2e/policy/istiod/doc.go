@@ -16,11 +16,11 @@
 // build.sh builds any command against a release. The fixtures of e2e/fake use it
 // for package xdsserver, and the lab uses it for pilot-discovery 1.27.
 //
-// To move a release to another Istio commit, or to add a release, run only
+// To move a release to another version of Istio, or to add a release, run only
 // these commands in e2e:
 //
-//	go get -modfile=istiod/istio-1.27.mod istio.io/istio@COMMIT
-//	go list -modfile=istiod/istio-1.27.mod -mod=mod -tags istio127 -deps \
+//	go get -modfile=policy/istiod/istio-1.27.mod istio.io/istio@VERSION
+//	go list -modfile=policy/istiod/istio-1.27.mod -mod=mod -tags istio127 -deps \
 //		./policy/istiod/builder/cmd ./policy/istiod/xdsserver/cmd istio.io/istio/pilot/cmd/pilot-discovery
 //
 // Do not run go mod tidy, which would also consider the rest of e2e. The

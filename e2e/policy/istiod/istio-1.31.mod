@@ -1,14 +1,16 @@
-// The requirements of xdsserver/cmd with Istio's release-1.31 branch of 27 August 2026. This file
-// replaces e2e/go.mod; see doc.go. Third-party modules have the versions of e2e/go.mod, so that they
-// are compiled once. The replacements are the versions that Istio itself requires.
+// The requirements of xdsserver/cmd with Istio 1.31.6. This file replaces e2e/go.mod; see doc.go.
+// Third-party modules have the versions of e2e/go.mod, so that they are compiled once. The
+// replacements are the versions that Istio itself requires, or the nearest tags. e2e/go.mod
+// explains the one for OpenShift.
 module github.com/gowaypoint/gowaypoint/e2e
 
-go 1.27.0
+go 1.27.1
 
 replace (
 	github.com/envoyproxy/go-control-plane/contrib => github.com/envoyproxy/go-control-plane/contrib v1.36.1-0.20260713214202-ca8ce173c36f
-	istio.io/api => istio.io/api v1.31.0-rc.0.0.20260824154656-b943409680a7
-	istio.io/client-go => istio.io/client-go v1.31.0-rc.0.0.20260824155257-512e1cfc6c15
+	github.com/openshift/api => ./openshift
+	istio.io/api => istio.io/api v1.31.6
+	istio.io/client-go => istio.io/client-go v1.31.6
 )
 
 require (
@@ -25,7 +27,7 @@ require (
 	github.com/cenkalti/backoff/v4 v4.3.0
 	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/cncf/xds/go v0.0.0-20260202195803-dba9d589def2
-	github.com/coreos/go-oidc/v3 v3.21.0
+	github.com/coreos/go-oidc/v3 v3.22.0
 	github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc
 	github.com/emicklei/go-restful/v3 v3.13.0
 	github.com/envoyproxy/go-control-plane/contrib v1.36.1-0.20261013120021-5c5ac772744b
@@ -82,7 +84,7 @@ require (
 	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd
 	github.com/modern-go/reflect2 v1.0.3-0.20250322232337-35a7c28c31ee
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822
-	github.com/openshift/api v0.0.0-20260501191448-a49973eaef53
+	github.com/openshift/api v0.0.0-20261126211652-889c1f5c276a
 	github.com/pandatix/go-abnf v0.5.5
 	github.com/peterbourgon/diskv v2.0.1+incompatible
 	github.com/pkg/errors v0.9.1
@@ -102,7 +104,7 @@ require (
 	github.com/yl2chen/cidranger v1.0.2
 	go.opentelemetry.io/auto/sdk v1.2.2
 	go.opentelemetry.io/otel v1.48.0
-	go.opentelemetry.io/otel/exporters/prometheus v0.69.0
+	go.opentelemetry.io/otel/exporters/prometheus v0.70.0
 	go.opentelemetry.io/otel/log v1.48.0
 	go.opentelemetry.io/otel/metric v1.48.0
 	go.opentelemetry.io/otel/sdk v1.48.0
@@ -134,7 +136,7 @@ require (
 	gopkg.in/yaml.v3 v3.0.1
 	istio.io/api v1.32.1
 	istio.io/client-go v1.32.0-alpha.0.0.20261021173438-291501659c31
-	istio.io/istio v0.0.0-20260827124520-eed52ebb66ad
+	istio.io/istio v1.31.6
 	k8s.io/api v0.37.3
 	k8s.io/apiextensions-apiserver v0.37.3
 	k8s.io/apimachinery v0.37.3
