@@ -207,6 +207,8 @@ func identityConditions(rule *securityv1beta1.Rule) *securityv1beta1.Rule {
 			NotNamespaces:      from.GetSource().GetNotNamespaces(),
 			ServiceAccounts:    from.GetSource().GetServiceAccounts(),
 			NotServiceAccounts: from.GetSource().GetNotServiceAccounts(),
+			TrustDomains:       from.GetSource().GetTrustDomains(),
+			NotTrustDomains:    from.GetSource().GetNotTrustDomains(),
 		}
 		if proto.Size(source) > 0 {
 			out.From = append(out.From, &securityv1beta1.Rule_From{Source: source})

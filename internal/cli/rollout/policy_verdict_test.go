@@ -77,6 +77,23 @@ func TestJudgePolicy(t *testing.T) {
 		{name: "exception for the waypoint", policies: list{source("notPrincipals: [" + waypoint + "]")}},
 		{name: "exception for its account", policies: list{source("notServiceAccounts: [shop/waypoint]")}},
 		{name: "exception in a condition", policies: list{deny("when: [{key: source.principal, notValues: [" + waypoint + "]}]")}},
+		{
+			name:     "exception within the mesh's trust domain",
+			policies: list{source("trustDomains: [cluster.local], notPrincipals: [" + waypoint + "]")},
+			warning:  findingid.TrustDomainsAtZtunnel,
+		},
+		{
+			name:     "hidden trust domain",
+			policies: list{source("trustDomains: [other.example], notPrincipals: [" + waypoint + "]")},
+			failure:  hidden,
+			warning:  findingid.TrustDomainsAtZtunnel,
+		},
+		{
+			name:     "hidden by an excluded trust domain",
+			policies: list{source("notTrustDomains: [cluster.local], notPrincipals: [" + waypoint + "]")},
+			failure:  hidden,
+			warning:  findingid.TrustDomainsAtZtunnel,
+		},
 		{name: "exception for the neighbors", policies: list{source("notNamespaces: [shop]")}, failure: hidden},
 		{name: "exception for a shared waypoint", replace: shared, policies: list{source("notNamespaces: [infra]")}},
 		{name: "hidden by a shared waypoint", replace: shared, policies: list{source("namespaces: [web]")}, failure: hidden},
