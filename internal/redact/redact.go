@@ -3,6 +3,21 @@
 // parameter, neither the request's nor the policy's. Any of them can be a
 // credential, whatever its name. Other outputs keep their values, except for the
 // credentials that this package can recognize.
+//
+// # Values that may be ordinary
+//
+// A JWT and the password in a URL are always hidden. So is a value with the name of a
+// credential, except as described below.
+//
+//   - The word after "Bearer" is hidden if the two words are a whole value or path
+//     segment, or if the word is a long mix of letters and digits. Searches such as
+//     ?q=ring+bearer+pillow and ?q=bearer+bonds therefore stay.
+//   - Some names, such as tenant_key or cookie, often have a harmless value. In a path
+//     segment, that value is hidden only if it is a UUID or a long mix of letters and
+//     digits. In configuration, it is hidden unless it is an address or a short label,
+//     such as acme or canary=true.
+//   - In a path segment, a value named key is hidden unless it is a label or a number of
+//     at most 15 bytes, as in /key=team-a/.
 package redact
 
 import "strings"

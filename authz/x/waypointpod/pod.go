@@ -4,7 +4,9 @@
 //
 // The types of Kubernetes objects hold only the fields that matter, and can be
 // decoded with [encoding/json]. An error says what the objects leave open, and
-// is phrased as the step that settles it.
+// is phrased as the step that settles it. A value stays open if it may come from
+// valueFrom or envFrom, if the waypoint's pods differ, or if two objects compete to
+// set it and have no creationTimestamp.
 package waypointpod
 
 import (
