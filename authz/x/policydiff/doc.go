@@ -90,7 +90,21 @@
 // # Single requests
 //
 // An [EditFinder] says whether an edit can concern one request of a log. It shares the
-// table of settings with stage 4, and implements "waypoint authz replay --before".
+// table of settings with stage 4, and implements "waypoint authz replay --before". That
+// command reports that a request may change in these cases:
+//
+//   - The request is undecided in both revisions, or goes to a provider, and an added or
+//     removed rule can match its method and path.
+//   - Such a request passes a proxy that gets other trust domains, another value for one of
+//     gowaypoint's settings, or another implementation.
+//   - The request is not denied, and a RequestAuthentication of its proxies changes.
+//   - It reaches a pod without a logged identity, and a PeerAuthentication starts to require
+//     mutual TLS there.
+//   - A policy can match it, and depends on a changed setting, such as a provider's address.
+//   - A policy on paths can match it, and the mesh normalizes paths less than before. The
+//     log has only the normalized path.
+//   - It reaches an edited object that is not evaluated, such as a plugin or an EnvoyFilter.
+//   - The edit would change it at the ztunnel of another patch release of Istio.
 //
 // # Terms
 //
