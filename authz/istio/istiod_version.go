@@ -33,6 +33,24 @@ const newestKnownVersion = V132 + 3
 // current form.
 const oldestSupportedVersion = V124
 
+// DistinctVersions returns one release for each way in which istiod translates
+// policies for Envoy, newest first. Try them if you do not know which release has
+// generated a configuration.
+func DistinctVersions() []Version {
+	return []Version{
+		newestKnownVersion,
+		newVersion(31, 4),
+		newVersion(30, 6),
+		newVersion(30, 2),
+		newVersion(30, 0),
+		newVersion(29, 9),
+		newVersion(28, 7),
+		newVersion(27, 9),
+		newVersion(25, 0),
+		V124,
+	}
+}
+
 // ParseVersion parses an Istio version such as "1.27.3", "v1.27" or
 // "1.29.1-distroless". The empty string yields [Newest]. Without a patch number,
 // the newest known minor version means its newest known release, like the default,
@@ -217,6 +235,12 @@ func (v Version) ignoresHostCase() bool {
 // waypoint compared them with one of its internal addresses.
 func (v Version) readsPeerIP() bool {
 	return v.hasChange(newVersion(30, 8), newVersion(31, 4))
+}
+
+// invertsPeerIP reports whether release v uses invert_match to test the client of
+// the tunnel. Package peeraddress has both forms.
+func (v Version) invertsPeerIP() bool {
+	return v.hasChange(newVersion(32, 0))
 }
 
 // omitsZtunnelDryRun reports whether istiod version v respects the dry-run

@@ -3,9 +3,8 @@ package istio
 import (
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
-	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
-	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/peeraddress"
 )
 
 // withSourceIPConverter returns a copy of f with the function that converts IP
@@ -36,29 +35,33 @@ func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {
 // buildHBONEClientIPMatchers converts the IP ranges in f.values and f.notValues
 // to Envoy RBAC principals that test the client address of the HBONE tunnel.
 //
-// The address is read from filter state and may be missing. Envoy's matcher
-// then never matches, even if it is inverted. The principals are written to
-// fail closed in that case. An ALLOW rule tests "the address is in the ranges",
-// which is then false. Other rules test "not (the address is outside the
-// ranges)", which is then true.
+// The address is read from filter state and may be missing. The principals fail
+// closed in that case: they do not match in an ALLOW rule, and do in any other.
 func (t *ruleTranslator) buildHBONEClientIPMatchers(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
+	listed, err := t.parseCIDRs(f.fieldPath, f.values)
+	if err != nil {
+		return nil, err
+	}
+	excluded, err := t.parseCIDRs(f.fieldPath, f.notValues)
+	if err != nil {
+		return nil, err
+	}
+
+	isGuarded := !t.target.Version.invertsPeerIP()
 	var out []*rbacv3.Principal
-	for _, side := range []struct {
-		values []string
-		inside bool // the address must be in one of the ranges
-	}{{f.values, true}, {f.notValues, false}} {
-		ranges, err := t.parseCIDRs(f.fieldPath, side.values)
-		if err != nil {
-			return nil, err
-		}
-		if len(ranges) == 0 {
-			continue
-		}
-		if t.isAllowPolicy {
-			out = append(out, peerAddressPrincipal(ranges, !side.inside))
-		} else {
-			out = append(out, notPrincipal(peerAddressPrincipal(ranges, side.inside)))
-		}
+	switch {
+	case len(listed) == 0:
+	case t.isAllowPolicy:
+		out = append(out, peeraddress.Inside(listed))
+	default:
+		out = append(out, peeraddress.InsideOrMissing(listed, isGuarded))
+	}
+	switch {
+	case len(excluded) == 0:
+	case t.isAllowPolicy:
+		out = append(out, peeraddress.Outside(excluded, isGuarded))
+	default:
+		out = append(out, peeraddress.OutsideOrMissing(excluded))
 	}
 	return out, nil
 }
@@ -76,13 +79,4 @@ func (t *ruleTranslator) parseCIDRs(path string, values []string) ([]*xdscorev3.
 		out = append(out, &xdscorev3.CidrRange{AddressPrefix: c.GetAddressPrefix(), PrefixLen: c.GetPrefixLen()})
 	}
 	return out, nil
-}
-
-func peerAddressPrincipal(ranges []*xdscorev3.CidrRange, invert bool) *rbacv3.Principal {
-	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-		Key: authz.PeerDirectRemoteIP,
-		Matcher: &matcherv3.FilterStateMatcher_AddressMatch{
-			AddressMatch: &matcherv3.AddressMatcher{Ranges: ranges, InvertMatch: invert},
-		},
-	}}}
 }

@@ -7,10 +7,11 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/peeraddress"
 )
 
 func translatePrincipal(p *rbacv3.Principal, l rbacFilterKind) (authz.Clause, error) {
-	switch id := p.GetIdentifier().(type) {
+	switch id := peeraddress.Unguarded(p).GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
 		parts, err := translateClauseList("and_ids.ids", id.AndIds.GetIds(), l, translatePrincipal)
 		return authz.And(parts), err
@@ -19,7 +20,7 @@ func translatePrincipal(p *rbacv3.Principal, l rbacFilterKind) (authz.Clause, er
 		return authz.Or(parts), err
 	case *rbacv3.Principal_NotId:
 		inner, err := translatePrincipal(id.NotId, l)
-		if outside, ok := inner.(*authz.Not); ok && err == nil && principalTestsHBONEClientIP(id.NotId) {
+		if outside, ok := inner.(*authz.Not); ok && err == nil && peeraddress.Matcher(id.NotId) != nil {
 			// In a DENY, istiod expresses "in these ranges" as "not outside
 			// these ranges".
 			return outside.Clause, nil
@@ -106,10 +107,4 @@ func toDirectRemoteIPClause(c *authz.FilterStateIP) authz.Clause {
 		return &authz.Not{Clause: in}
 	}
 	return in
-}
-
-// principalTestsHBONEClientIP reports whether p matches the address of the
-// tunnel's client in filter state.
-func principalTestsHBONEClientIP(p *rbacv3.Principal) bool {
-	return p.GetFilterState().GetKey() == authz.PeerDirectRemoteIP && p.GetFilterState().GetAddressMatch() != nil
 }

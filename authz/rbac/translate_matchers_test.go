@@ -72,7 +72,18 @@ func TestTunnelPeerAddressTranslation(t *testing.T) {
 	notID := func(id string) string { return `{"not_id": ` + id + `}` }
 	ten := netip.MustParsePrefix("10.0.0.0/8")
 	inside := authz.Or{&authz.IP{Of: authz.DirectRemoteIP, Range: ten}}
+	// Istio 1.30.8 to 1.31 test whether there is an address instead of inverting the match.
+	guard := fmt.Sprintf(`{"filter_state": {"key": %q, "address_match": {"ranges": [
+		{"address_prefix": "0.0.0.0", "prefix_len": 0}, {"address_prefix": "::", "prefix_len": 0}]}}}`, authz.PeerDirectRemoteIP)
+	or := func(a, b string) string { return `{"or_ids": {"ids": [` + a + `, ` + b + `]}}` }
+	and := func(a, b string) string { return `{"and_ids": {"ids": [` + a + `, ` + b + `]}}` }
+	inTen := state(authz.PeerDirectRemoteIP, false)
 	for id, want := range map[string]authz.Clause{
+		or(inTen, notID(guard)):  inside,
+		and(guard, notID(inTen)): &authz.Not{Clause: inside},
+		or(inTen, notID(inTen)):  authz.Or{inside, &authz.Not{Clause: inside}},
+		and(inTen, notID(inTen)): authz.And{inside, &authz.Not{Clause: inside}},
+
 		state(authz.PeerDirectRemoteIP, false):        inside,
 		state(authz.PeerDirectRemoteIP, true):         &authz.Not{Clause: inside},
 		notID(state(authz.PeerDirectRemoteIP, false)): &authz.Not{Clause: inside},

@@ -177,23 +177,18 @@ func isNeverMatchRule(r *rbacv3.Policy) bool {
 		r.GetPrincipals()[0].GetNotId().GetAny()
 }
 
-// verifyRoundTrip compiles the recovered policy p as each of the istiodVersions
+// verifyRoundTrip compiles the recovered policy p as each release of istiod
 // would, and compares the result with p.OriginalRBACPolicies. It returns "" if
 // any version matches, and a description of the problem otherwise.
 func (p *RecoveredPolicy) verifyRoundTrip() string {
 	problem := ""
-	for _, v := range istiodVersions {
+	for _, v := range istio.DistinctVersions() {
 		if problem = p.verifyRoundTripForVersion(v); problem == "" {
 			return ""
 		}
 	}
 	return problem
 }
-
-// istiodVersions lists, from newest to oldest, the istiod versions that may
-// have generated the RBAC. They differ in whether rule names include the
-// provider and whether names are quoted in regular expressions.
-var istiodVersions = []istio.Version{istio.Newest, istio.V127, istio.V124}
 
 func (p *RecoveredPolicy) verifyRoundTripForVersion(v istio.Version) string {
 	const name = "waypoint"

@@ -53,11 +53,18 @@ func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 // the RBAC of every fixture, on both HTTP and TCP filter chains.
 // RecoverPolicies itself checks that the policy compiles to the same RBAC.
 func TestDecompileRoundTrip(t *testing.T) {
+	for _, v := range istio.DistinctVersions() {
+		t.Run(v.String(), func(t *testing.T) { testRoundTrip(t, v) })
+	}
+}
+
+func testRoundTrip(t *testing.T, v istio.Version) {
 	policies := 0
 	for name, list := range loadIstioFixtures(t) {
 		for _, tcp := range []bool{false, true} {
 			tgt := testTarget
 			tgt.TCP = tcp
+			tgt.Version = v
 			rules, err := istio.Compile(list, tgt)
 			if err != nil {
 				continue // a fixture of invalid input
@@ -97,8 +104,12 @@ func TestDecompileRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	if policies < 50 {
-		t.Errorf("tested %d policies, want at least 50", policies)
+	least := 50
+	if v == istio.V124 {
+		least = 45 // it rejects the fixtures that use later fields
+	}
+	if policies < least {
+		t.Errorf("tested %d policies, want at least %d", policies, least)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
-	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/peeraddress"
 )
 
 // A condition is one condition decoded from an Envoy RBAC policy, such as "the
@@ -132,6 +132,7 @@ func parsePermission(p *rbacv3.Permission) (condition, bool, error) {
 }
 
 func parsePrincipal(p *rbacv3.Principal) (condition, bool, error) {
+	p = peeraddress.Unguarded(p)
 	not := false
 	if p.GetAny() {
 		return condition{}, true, nil
@@ -140,8 +141,8 @@ func parsePrincipal(p *rbacv3.Principal) (condition, bool, error) {
 		p = n
 		not = true
 	}
-	if m := p.GetFilterState(); m.GetKey() == authz.PeerDirectRemoteIP && m.GetAddressMatch() != nil {
-		it, err := parsePeerAddress(m.GetAddressMatch(), not)
+	if m := peeraddress.Matcher(p); m != nil {
+		it, err := parsePeerAddress(m, not)
 		return it, false, err
 	}
 	ids := []*rbacv3.Principal{p} // a single matcher may hold all values

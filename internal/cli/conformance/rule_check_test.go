@@ -136,13 +136,13 @@ func TestRulesOfGeneratedPolicies(t *testing.T) {
 		r.Principal = strings.Replace(r.Principal, "cluster.local", "other.example", 1)
 		requests = append(requests, r)
 	}
-	releases := strings.Fields(translatingReleases)
+	releases := istio.DistinctVersions()
 	changed := 0
 	for seed := range testutil.Scaled(100) {
 		g := policygen.Generator{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), Targets: []string{onCart, onGateway}}
 		intended := g.Policies()
 		loaded := g.Edit(intended)
-		release := releases[seed%len(releases)]
+		release := releases[seed%len(releases)].String()
 		check := func(loaded []policygen.Policy) RuleResult {
 			listeners := listenersOf(ruleMesh+policygen.YAML(loaded), release)
 			return checkListeners(t, ruleMesh+policygen.YAML(intended), listeners, RuleOptions{})[0]
