@@ -27,6 +27,10 @@ for path in "${unoptimized[@]}"; do
 	flags+=("-gcflags=$path/...=-dwarf=false -N -l")
 done
 
-# Without this, istiod reports its version as "unknown".
-go build -mod=readonly "${flags[@]}" -ldflags="-s -w -X istio.io/istio/pkg/version.buildVersion=$release.0" \
+# Without this, istiod reports its version as "unknown". The patch number matters,
+# because the commands choose their translation by it. A commit without a tag is
+# that of the release's first version.
+version=$(go list -m "${flags[0]}" -f '{{.Version}}' istio.io/istio)
+[[ $version == "v$release."* ]] || version=$release.0
+go build -mod=readonly "${flags[@]}" -ldflags="-s -w -X istio.io/istio/pkg/version.buildVersion=${version#v}" \
 	-o "$output" "$package"
