@@ -255,6 +255,7 @@ func TestKeysSurviveReload(t *testing.T) {
 			write := func(rule string) {
 				testutil.WriteFile(t, file, cartLogin(rule)+cartPolicy("all", "rules: [{}]"))
 				time.Sleep(3 * time.Second)
+				synctest.Wait() // a fetch that starts at this instant holds on to its keys
 				runtime.GC()
 			}
 			write(remoteRule)
