@@ -70,6 +70,8 @@
 //   - The Service that moves is not the held one. A hold for a DestinationRule of a
 //     host outside the waypoint stops every move, because any route may lead there.
 //
+// For apply, canary and delete, an Envoy that has rejected a listener counts as a hold.
+//
 // # Rules for a plan
 //
 //   - A plan may leave a waypoint unused, although status rejects that.
@@ -91,6 +93,21 @@
 //   - The Service's labels name a waypoint in another namespace.
 //   - The user may not list extensions or NetworkPolicies, or may not patch what
 //     targets the old Gateway.
+//
+// # Rules for manifests
+//
+// What a command can see of a manifest depends on the tool (deployed_manifests.go):
+//   - For "kubectl apply" and Argo CD, it reads the annotation
+//     kubectl.kubernetes.io/last-applied-configuration.
+//   - For Helm, it reads the latest revision in the release's Secrets, so a change by
+//     a mutating webhook counts as an edit. If the user may not list Secrets, a Helm 3
+//     release is not checked, and a Helm 4 release is treated like server-side apply.
+//   - For server-side apply and Flux, it reads the owners of each field. Any edit of
+//     targetRefs or rules in the cluster counts, until the next deployment.
+//
+// A command never repeats an edit that a reconciler has undone. It names the commits to
+// make instead. If the edit was in a policy, an extension or a Gateway, apply and canary
+// first move the Services back (undone_edits.go).
 //
 // # Rules for commits
 //
@@ -118,13 +135,17 @@
 //  4. At a Service's first waypoint, it is also undone if a tenth of the requests
 //     fail with a protocol error, such as the use of HTTP/1.0.
 //
+// The application's own errors do not count. A move is verified only if every moved
+// Service has responded.
+//
 // # Rules for a switch
 //
 // A switch is undone in these cases (switch_traffic.go and switch_flow.go):
 //   - In two samples, a service account's share of unsuccessful requests exceeds
 //     twice its old value plus one percentage point, or rises by over five points.
+//     Denials and 4xx responses count as unsuccessful.
 //   - All steady traffic stops, other than that of Services whose canary lets their
-//     clients reconnect to another waypoint.
+//     clients reconnect to another waypoint. The end of a batch job looks the same.
 //   - A request fails with refused_config, with overload, with an extension's error,
 //     or because of malformed HTTP that Envoy forwards.
 //   - A setting would lift a denial (switch_denials.go).
@@ -140,6 +161,11 @@
 // or clearly fall, if an active client falls silent, or if a failure's cause is unclear.
 // Denied requests that no client sent again are listed as not checked, even if the
 // result is verified.
+//
+// The comparison uses the metric istio_requests_total. For TCP, or without that metric, it
+// uses Envoy's counters, which show neither clients nor rejected tokens. A waypoint without
+// the metric is therefore not verified if it has JWT validation, external authorization or
+// an extension.
 //
 // # Rules for the warnings of status
 //
@@ -157,7 +183,10 @@
 //   - It is a headless Service that apply left out, and an ordinary Service has the
 //     same selector.
 //   - The Gateway lacks the annotation gowaypoint.io/service-accounts, which records
-//     its accounts.
+//     its accounts. Repeating apply adds it, and restarts the waypoint.
+//
+// No command repairs a policy that targets only a deleted Gateway. The user must correct
+// its targetRefs.
 //
 // A Service that reaches a sibling's pod port without that sibling's policy is only a
 // warning too (status_siblings.go).
