@@ -48,6 +48,7 @@ The matrix tests these features: `
 
 // TestConformanceMatrix verifies that Envoy and gowaypoint make every stored
 // decision of the matrix, on the configuration from a real istiod.
+// With -update, it writes the results to docs/reference/conformance-checks.md.
 func TestConformanceMatrix(t *testing.T) {
 	const reportEnvVar = "MATRIX_REPORT"
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())

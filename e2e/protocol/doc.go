@@ -25,4 +25,54 @@
 //     limited to 120 MiB carries 9,900 tunnels, 24 large bodies, slow peers and
 //     a thousand incomplete requests concurrently (memory_limit_test.go).
 //     These tests have the build tag alone.
+//
+// # Tests of the limits
+//
+// This list names the tests of each limit in docs/reference/limits.md. They are in this
+// package unless another is named.
+//
+//   - Headers and trailers. Heavy traffic: TestManyLargeHeadersPass. Exceeding the
+//     limit: TestHugeHeaderLists, TestHugeTrailers, TestEndlessHeadersAreRejected,
+//     TestLargeHeadersStayWithinMemoryLimit; TestResponseHeaderLimits in waypoint.
+//   - Readings of a path, in authz and pathnorm. Heavy traffic: TestLimitsOfReadings.
+//     Exceeding the limit: the same, TestPathBeyondLimitMatchesOnlyDenials.
+//   - Informational responses. Heavy traffic: TestProgressResponsesPass. Exceeding the
+//     limit: the same.
+//   - Buffered bodies, in waypoint. Heavy traffic: TestHeldMemoryFollowsTheUploads,
+//     TestOneZstdRequestFitsInIdleProxy. Exceeding the limit:
+//     TestOneClientCannotUseAllHeldMemory.
+//   - Bodies kept for retries. Heavy traffic: TestConcurrentUploadsAreRetried.
+//     Exceeding the limit: TestUploadsLeaveOtherClientsTheirRetries.
+//   - HTTP/2 floods and resets. Heavy traffic: TestPingsWithTrafficPass,
+//     TestExpiringDeadlinesPass. Exceeding the limit: TestFloods,
+//     TestEarlyResetsStayWithinZtunnelLimit; waypoint/wire/h2/testdata/abuse.txt.
+//   - Connections and concurrent requests. Heavy traffic: TestConnectionBurstPasses,
+//     TestManyConcurrentRequestsPass, TestBurstOfLongPolls, TestMemoryFootprint.
+//     Exceeding the limit: TestOverloadStaysWithinMemoryLimit,
+//     TestIncompleteRequestsUseBoundedMemory, TestSilentConnectionsTimeOut;
+//     TestFileDescriptorExhaustion in e2e/faults; TestPendingConnFloodEvictsOnlyFlooder
+//     in hbone.
+//   - Dynamic DNS names and idle upstream connections, in cluster. Heavy traffic:
+//     TestIdlePerSNIOrPerClientConnectionsAreLimited. Exceeding the limit: the same,
+//     TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes,
+//     TestPendingLookupsAreSharedAndLimited.
+//   - Stalled streams. Heavy traffic: TestDownloadsDoNotBlockOtherTunnels,
+//     TestUnreadUploadsDoNotBlockOtherTunnels. Exceeding the limit: the same;
+//     waypoint/wire/h2/sendwindow_test.go.
+//   - Lua, in filters/lua. Heavy traffic: TestDemandingScriptsPass,
+//     TestConcurrentBase64OfLargeBodies, TestSlowCallsQueueUnlessScriptRunsAway,
+//     TestAsyncCallsToSlowService. Exceeding the limit:
+//     TestScriptRecoversFromExceededLimit, TestRequestsFlowWhileScriptRunsAway,
+//     TestMemoryLeakResetsLuaState.
+//   - Wasm, in filters/wasm. Heavy traffic: TestHeavyCallbacksPassAndRecover,
+//     TestLargeModuleLoadsAfterOversizedOne, TestStartupWithinMemoryLimit. Exceeding
+//     the limit: the same, TestFullSharedDataRecovers, TestCallsInFlightRecover,
+//     TestStartupIsRetried.
+//   - Rate limit buckets, in filters/callerlimit. Heavy traffic:
+//     TestFirstRequestOfVerifiedUserIsAllowed. Exceeding the limit:
+//     TestFullTableIsReportedAsOverload.
+//   - Label sets, in telemetry/metrics. Heavy traffic: TestSeriesBeyondLimitOverflow.
+//     Exceeding the limit: the same, TestIdleSeriesExpire.
+//   - Token cache, in authz/x/jwtverify. Heavy traffic: TestTokenCacheSizeLimit.
+//     Exceeding the limit: the same.
 package protocol

@@ -25,6 +25,8 @@ func findInPage(t *testing.T, page, pattern string) []string {
 	return m[1:]
 }
 
+// TestDemoPageShowsTimeoutsAndRetries verifies that these examples of the demo's page
+// give the output that it shows.
 func TestDemoPageShowsTimeoutsAndRetries(t *testing.T) {
 	page := testutil.ReadFile(t, demoPage)
 	var attempts atomic.Int32
@@ -68,6 +70,8 @@ func TestDemoPageShowsTimeoutsAndRetries(t *testing.T) {
 	awaitText(t, bannerWords(t, out, "traces")[0]+search[0], search[1])
 }
 
+// TestDemoPageRunsMatrix verifies that the conformance example of the demo's page gives
+// the output that it shows.
 func TestDemoPageRunsMatrix(t *testing.T) {
 	page := testutil.ReadFile(t, demoPage)
 	t.Chdir(t.TempDir())

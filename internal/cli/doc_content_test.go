@@ -34,6 +34,8 @@ func TestReadmeMatchesBenchmarks(t *testing.T) {
 	}
 }
 
+// TestReadmeCountsIstioTestsLikeReport verifies that the README's figures match the
+// report of Istio's tests.
 func TestReadmeCountsIstioTestsLikeReport(t *testing.T) {
 	report := testutil.ReadFile(t, repoRoot+"e2e/gatewayapi/reports/istio.md")
 	total := regexp.MustCompile(`lists all (\d+) tests`).FindStringSubmatch(report)[1]

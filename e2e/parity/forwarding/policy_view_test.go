@@ -332,6 +332,8 @@ func decide(t *testing.T, side *sidebyside.ProxyUnderTest, gateway map[string]st
 
 // TestPolicyViewMatchesEnvoy fails if gowaypoint allows a request that Envoy denies
 // or rejects, for each shape of request and each header, with and without a gateway.
+// If the proxy starts to add or remove a header before authorization, add that header
+// to testdata/policy-view.yaml.
 func TestPolicyViewMatchesEnvoy(t *testing.T) {
 	var grid policyViewGrid
 	sidebyside.ReadYAML(t, "testdata/policy-view.yaml", &grid)
