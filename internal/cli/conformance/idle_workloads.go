@@ -11,7 +11,8 @@ import (
 
 // This file finds the workloads that have no pods at the moment, such as a Deployment
 // that is scaled to zero, a finished Job, or a CronJob between its runs. A policy
-// for their pods selects nothing now, but is no mistake.
+// for their pods selects nothing now, but is no mistake. The same goes for a policy that
+// matches the selector of a Service. With -f, the files must have the workload.
 
 // controllerResources lists the resources with a pod template. It omits ReplicaSets,
 // because a Deployment keeps those of its earlier templates.
