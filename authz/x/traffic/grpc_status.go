@@ -28,7 +28,8 @@ type loggedOutcome struct {
 var grpcPath = lazyregexp.New(`^/((\w+\.)+\w+|[A-Z]\w*)/\w+$`)
 
 // resolveGRPCStatus gives a rejected gRPC call the status of an HTTP request that
-// was rejected for the same reason.
+// was rejected for the same reason. PERMISSION_DENIED and UNAUTHENTICATED count as
+// rejections even if they came from the application.
 func (e *LogEntry) resolveGRPCStatus() {
 	if e.Status != 0 && e.Status != statusOK {
 		return

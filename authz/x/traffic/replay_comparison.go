@@ -134,6 +134,7 @@ func (r *ReplayResult) withProviders() ReplayResult {
 }
 
 // findCause returns why e may change although its results are equal, or nil if it cannot.
+// A calls file has no paths or methods, so every edited rule of a Service can match its calls.
 func (c *Comparison) findCause(e *LogEntry, before, after *ReplayResult) *policydiff.PossibleChange {
 	return c.edits.Find(&policydiff.PartialRequest{
 		Results:        policydiff.Pair[*proxypath.AuthzResultsByPath]{Before: before.bestCase, After: after.bestCase},

@@ -16,6 +16,16 @@ import (
 // The path of a requestKey can have a wildcard in a part of a segment, as in
 // /cart;jsessionid={*} or /projects/{*}%2F{*}, which a policy cannot. This file finds
 // the rule for such a path, and asks the evaluator whether gowaypoint would admit it.
+//
+//	Logged path                                 Rule
+//	/verify/(redacted)                          /verify/{*}
+//	/cart;jsessionid=(redacted)                 /cart;jsessionid=*
+//	/projects/team%2Fshop                       that path
+//	/reset/token=(redacted)%2F(redacted)/now    none
+//	/public/..%2Fadmin                          none, because it would have to allow /admin
+//
+// If the proxy keeps escaped slashes, many names like the third become
+// /projects/{*}, and the fourth path gets the rule /reset/{*}/now.
 
 // wildcardMasked replaces the parts of path that the log has masked with wildcards.
 func wildcardMasked(path string) string {
