@@ -33,7 +33,10 @@ var excludedTests = []struct {
 		[]string{"agentgateway.TestAgentgatewayWaypointTraffic", "agentgateway.TestWeightedWaypointCanaryToAgentgateway"},
 	},
 	{"Tests only ztunnel, and is slow", []string{"TestPeerAuthentication"}},
-	{"Uses an ingress gateway instead of a waypoint", []string{"TestSimpleHTTPSandwich", "pqc.TestIngress"}},
+	{
+		"Uses an ingress gateway instead of a waypoint",
+		[]string{"TestIngressL7CrossCluster", "TestSimpleHTTPSandwich", "pqc.TestIngress"},
+	},
 	{"Run separately as the [Gateway API suite](gateway-api.md)", []string{"TestGatewayConformance"}},
 }
 
@@ -79,9 +82,9 @@ var testsWithoutWaypointTraffic = []string{
 	"TestEastWestGatewaySidecarAutoPassthrough", "TestEastWestGatewayTLSRoute", "TestIngress", "TestIngressTLS",
 	"TestNorthSouth", "TestServiceEntryInlinedWorkloadEntry", "TestServiceEntrySelectsWorkloadEntry",
 	// ztunnel and sidecars handle the traffic of these.
-	"TestAPIServer", "TestBogusUseWaypoint", "TestEastWestClientFirst", "TestEastWestServerFirst",
-	"TestOutboundPolicyAllowAny", "TestServiceEntryDNSWithAutoAssign", "TestServiceEntrySelectsUncapturedPod",
-	"TestServiceRestart", "TestSidecarXFCCClientIdentity",
+	"TestAPIServer", "TestAuthorizationL4TrustDomain", "TestBogusUseWaypoint", "TestEastWestClientFirst",
+	"TestEastWestServerFirst", "TestOutboundPolicyAllowAny", "TestServiceEntryDNSWithAutoAssign",
+	"TestServiceEntrySelectsUncapturedPod", "TestServiceRestart", "TestSidecarXFCCClientIdentity",
 }
 
 // HasWaypointTraffic reports whether test sends traffic through a waypoint.

@@ -1,6 +1,7 @@
 TestAPIServer: passes
 TestAuthorizationGateway: passes
 TestAuthorizationL4: passes
+TestAuthorizationL4TrustDomain: passes
 TestAuthorizationL7: passes
 TestAuthorizationServiceAttached: passes
 TestAuthorizationWaypointDefaultDeny: passes
@@ -14,6 +15,7 @@ TestEastWestGatewaySidecarAutoPassthrough: passes
 TestEastWestGatewayTLSRoute: passes
 TestEastWestServerFirst: passes
 TestIngress: passes
+TestIngressL7CrossCluster: skips
 TestIngressTCP: skips
 TestIngressTLS: passes
 TestIngressTLSPassthrough: skips
