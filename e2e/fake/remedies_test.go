@@ -230,7 +230,7 @@ func TestRemediesForEscapedNames(t *testing.T) {
 				find(t, guide, "List the Service in the .*?`(\\w+)`"), "default/"+find(t, guide, "List the Service .*\\| `shop/(\\w+)`")),
 		},
 		"the manual's rule": {
-			Manifests: gitlab.manifests(t, find(t, guide, "spells the name \\| `([^`]+)`")) + npm.manifests(t),
+			Manifests: gitlab.manifests(t, find(t, guide, "Add a path .*\\| `([^`]+)` beside")) + npm.manifests(t),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
