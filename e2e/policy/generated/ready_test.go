@@ -93,11 +93,12 @@ func TestReady(t *testing.T) {
 
 // TestSuggest follows the least-privilege guide. It verifies that READY is right,
 // and that it is the usual result. If a label names a waypoint that is neither in
-// the files nor in the metrics, the right result is CANNOT TELL, so those meshes
+// the files nor in the metrics, the right result is CANNOT TELL. If the mesh's own
+// policies already make its pods deny their waypoint, it is NOT YET. Those meshes
 // are counted separately.
 func TestSuggest(t *testing.T) {
 	prometheus := startPrometheus(t)
-	var counts, incomplete tally
+	var counts, incomplete, broken tally
 	var declined atomic.Int64
 	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
 		m := withDryRun(Generate(seed, Options{}), func(int) bool { return false })
@@ -113,6 +114,7 @@ func TestSuggest(t *testing.T) {
 		if len(requests) == 0 {
 			return
 		}
+		isBroken := podsDenyWaypoint(t, m, requests)
 		_, metrics := measure(t, m, requests)
 		calls, code := runAuthz("", append([]string{"observe", "-n", "shop"}, metrics.store(t, prometheus)...)...)
 		if code != 0 {
@@ -136,14 +138,18 @@ func TestSuggest(t *testing.T) {
 			}
 		}
 		result := tryEnforcing(t, prometheus, m, requests)
-		if definesWaypoints(m) {
-			counts.add(t, m, result)
-		} else {
+		switch {
+		case !definesWaypoints(m):
 			incomplete.add(t, m, result)
+		case isBroken:
+			broken.add(t, m, result)
+		default:
+			counts.add(t, m, result)
 		}
 	})
 	t.Log(counts.String())
 	t.Log("with a missing waypoint:", incomplete.String())
+	t.Log("with pods that deny their waypoint:", broken.String())
 	t.Log("declined for a plaintext route:", declined.Load())
 	if counts.all < 50 {
 		return
@@ -272,6 +278,23 @@ func identified(t *testing.T, m Mesh, requests []Request) (out []Request, routes
 		return nil, routes
 	}
 	return out, routes
+}
+
+// podsDenyWaypoint reports whether a pod's ztunnel denies one of the requests after a
+// waypoint has forwarded it.
+func podsDenyWaypoint(t *testing.T, m Mesh, requests []Request) (isDenied bool) {
+	t.Helper()
+	Run(t, m, func(c *Cluster) {
+		c.onDeliver = func(_ *pod, f flow, o Outcome) {
+			if f.waypoint != nil && o.Decision == Deny && o.By == "ztunnel" {
+				isDenied = true
+			}
+		}
+		for _, r := range requests {
+			c.Send(r)
+		}
+	})
+	return isDenied
 }
 
 // A tally counts trials. It is safe for concurrent use.
