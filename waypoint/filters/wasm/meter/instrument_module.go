@@ -74,7 +74,9 @@ const (
 	sectionMemory    = 5
 	sectionGlobal    = 6
 	sectionExport    = 7
+	sectionElement   = 9
 	sectionCode      = 10
+	sectionData      = 11
 	sectionDataCount = 12 // precedes the code section
 )
 
@@ -201,6 +203,9 @@ func (m *moduleInfo) rewriteSection(id byte, body []byte) ([]byte, error) {
 	r := &binaryReader{remainingBytes: body}
 	if id > sectionDataCount {
 		return nil, errors.New("unknown section")
+	}
+	if err := checkLengths(id, body); err != nil {
+		return nil, err
 	}
 	var out []byte
 	switch id {
