@@ -51,7 +51,7 @@ func listedClients(r *securityv1beta1.Rule, exempted bool) (sources []clientName
 // Istio's documentation makes a waypoint mandatory.
 func (an *analyzer) isAboutGateways(r *securityv1beta1.Rule) bool {
 	holds := an.listsOnlyGateways
-	if an.isDenyPolicy() && !singlesOutClients(r) {
+	if an.isDenyPolicy() && !singlesOutClients(r) && !an.singlesOutOtherDomains(r) {
 		holds = an.listsWaypoint
 	} else if !an.isAllowPolicy() {
 		return false
@@ -79,6 +79,26 @@ func singlesOutClients(r *securityv1beta1.Rule) bool {
 	}
 	sources, conditions := listedClients(r, false)
 	return slices.ContainsFunc(sources, namesSome) || slices.ContainsFunc(conditions, namesSome)
+}
+
+// singlesOutOtherDomains reports whether a part of r applies only to clients from other
+// trust domains than the mesh's. They too can evade a DENY rule through the waypoint.
+func (an *analyzer) singlesOutOtherDomains(r *securityv1beta1.Rule) bool {
+	listsOwnDomain := func(domains []string) bool {
+		isListed := func(own string) bool { return matchesAnyTrustDomain(own, domains) }
+		return slices.ContainsFunc(an.mesh.trustDomains(), isListed)
+	}
+	omitsOwnDomain := func(listed, excluded []string) bool {
+		return (len(listed) > 0 && !listsOwnDomain(listed)) || listsOwnDomain(excluded)
+	}
+
+	inSource := func(from *securityv1beta1.Rule_From) bool {
+		return omitsOwnDomain(from.GetSource().GetTrustDomains(), from.GetSource().GetNotTrustDomains())
+	}
+	inCondition := func(w *securityv1beta1.Condition) bool {
+		return w.GetKey() == trustDomainKey && omitsOwnDomain(w.GetValues(), w.GetNotValues())
+	}
+	return slices.ContainsFunc(r.GetFrom(), inSource) || slices.ContainsFunc(r.GetWhen(), inCondition)
 }
 
 // listsOnlyGateways reports whether one of the fields in names has only gateways.

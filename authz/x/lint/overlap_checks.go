@@ -95,8 +95,13 @@ func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 		if c.rulesCover(nil, rule, p.reach) {
 			hint = "correct the conflicting conditions, or " + p.removeRuleHint()
 		}
+		effect := p.unmatchableEffect()
+		mayWidenAtZtunnel := p.isDeny() && len(p.reach.ztunnelReleases) > 0 && found.involves("trustDomains")
+		if mayWidenAtZtunnel {
+			effect += ", except at ztunnel, for which istiod may drop trustDomains"
+		}
 		l.reportWithSeverity(severity, p, findingid.MatchesNothing, found.fieldPath(),
-			fmt.Sprintf("%s: %s, %s", r.LocationInPolicy(), found, p.unmatchableEffect()), hint)
+			fmt.Sprintf("%s: %s, %s", r.LocationInPolicy(), found, effect), hint)
 	}
 }
 
@@ -167,6 +172,11 @@ func (c *prover) conflictIsReal(k conflict) bool {
 		return c.valuesCover(k.other, k.required)
 	}
 	return c.valuesAreDisjoint(k.required, k.other)
+}
+
+// involves reports whether one of the two lists belongs to the named field.
+func (k *conflict) involves(name string) bool {
+	return k.required.field.Name == name || k.other.field.Name == name
 }
 
 func (k *conflict) fieldPath() string {

@@ -179,7 +179,7 @@ func TestHintsDoNotWidenAccess(t *testing.T) {
 		},
 		{
 			rule:   "sees-waypoint-identity",
-			hint:   "Copy the rule to a policy that targets the Service",
+			hint:   "Copy the rule to a DENY policy that targets the Service",
 			kept:   policy("p", pods+"action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]") + policy("dev", service+fromDev),
 			served: "--source dev/a",
 			added:  addedDeny(`{from: [{source: {namespaces: [web]}}]}`),
