@@ -1,6 +1,12 @@
 package istio
 
-import "testing"
+import (
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
+)
 
 func TestParseVersion(t *testing.T) {
 	for s, want := range map[string]Version{
@@ -87,6 +93,44 @@ func TestBehaviorChangesByVersion(t *testing.T) {
 		}
 		if !change.has(Newest) || !change.has(V132) {
 			t.Errorf("%s: the newest version lacks this behavior, want it included", name)
+		}
+	}
+}
+
+// TestDistinctVersionsAreComplete verifies that every release translates the fixtures as one
+// of the distinct versions does.
+func TestDistinctVersionsAreComplete(t *testing.T) {
+	var policies []Policy
+	for _, file := range testutil.Glob(t, "testdata/*.txt") {
+		inFile, _ := parsePolicies(t, golden.Read(t, file).Text("policies"))
+		policies = append(policies, inFile...)
+	}
+	translation := func(v Version) string {
+		target := fixtureProxySettings{}.toTarget(t)
+		target.Version = v
+		var out strings.Builder
+		for i := range policies {
+			rules, err := Compile(policies[i:i+1], target)
+			if err != nil {
+				out.WriteString("rejected\n")
+				continue
+			}
+			for _, f := range rules.HTTPFilters() {
+				writeFilter(t, &out, f.GetName(), f.GetTypedConfig())
+			}
+		}
+		return out.String()
+	}
+
+	known := map[string]bool{}
+	for _, v := range DistinctVersions() {
+		known[translation(v)] = true
+	}
+	for first := V124; first <= newestKnownVersion; first += newVersion(1, 0) {
+		for v := first; v < first+12 && v <= newestKnownVersion; v++ {
+			if !known[translation(v)] {
+				t.Errorf("no distinct version translates policies as %s does", v)
+			}
 		}
 	}
 }
