@@ -2,6 +2,7 @@ package dnf
 
 import (
 	"fmt"
+	"slices"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
@@ -63,4 +64,11 @@ func (r *ExpandedRule) Enforced(tcp bool) (all []Constraint, ok bool) {
 		}
 	}
 	return all, len(all) == len(r.Constraints) || r.Action() != securityv1beta1.AuthorizationPolicy_ALLOW
+}
+
+// DeniesRemoteAddresses reports whether r lists remote addresses, and is no ALLOW rule. The
+// formula of such a rule depends on [solver.View].TestsCaller.
+func DeniesRemoteAddresses(r ExpandedRule) bool {
+	listsAddresses := func(c Constraint) bool { return c.Attribute.Kind == RemoteIP && len(c.Values) > 0 }
+	return r.Action() != securityv1beta1.AuthorizationPolicy_ALLOW && slices.ContainsFunc(r.Constraints, listsAddresses)
 }

@@ -159,6 +159,9 @@ const (
 	forTCP
 	// ztunnel also lacks some fields, and its rules depend on the patch release.
 	forZtunnel
+	// gowaypoint gets the same rules as for HTTP, but a rule that denies remote addresses
+	// also tests the calling pod.
+	forGowaypoint
 )
 
 type enforcedRule struct {
@@ -237,6 +240,9 @@ func (c *prover) rulesCover(others []policyRule, own policyRule, r reach) bool {
 	if !covers(c.overHTTP(), solver.True) {
 		return false
 	}
+	if own.deniesRemoteAddresses() && !covers(translation{forGowaypoint, c.target.Version}, solver.True) {
+		return false
+	}
 	if tcp := c.dialsTCPPort(r); tcp != solver.False && !covers(c.overTCP(), tcp) {
 		return false
 	}
@@ -296,7 +302,7 @@ func (c *prover) compileRule(r policyRule, e translation) solver.Formula {
 	}
 	target := c.target
 	target.Version = e.release
-	target.TCP = e.enforcement != forHTTP
+	target.TCP = e.enforcement == forTCP || e.enforcement == forZtunnel
 	target.Workload = &istio.Workload{Namespace: r.policy.Namespace, Mode: istio.HasSidecar}
 	if e.enforcement == forZtunnel {
 		target.Workload.Mode = istio.Ambient
@@ -308,7 +314,11 @@ func (c *prover) compileRule(r policyRule, e translation) solver.Formula {
 	if len(chain) == 0 {
 		return solver.False
 	}
-	return c.AnyRule(chain[0].Enforced, solver.View{TCP: target.TCP})
+	return c.AnyRule(chain[0].Enforced, solver.View{TCP: target.TCP, TestsCaller: e.enforcement == forGowaypoint})
+}
+
+func (r policyRule) deniesRemoteAddresses() bool {
+	return slices.ContainsFunc(r.alternatives(), dnf.DeniesRemoteAddresses)
 }
 
 // alternatives returns the ways in which r can match, one for each combination of

@@ -3,10 +3,10 @@
 // Gateway, and [Pod.Setting] reads a pod as the proxy does.
 //
 // The types of Kubernetes objects hold only the fields that matter, and can be
-// decoded with [encoding/json]. An error says what the objects leave open, and
-// is phrased as the step that settles it. A value stays open if it may come from
-// valueFrom or envFrom, if the waypoint's pods differ, or if two objects compete to
-// set it and have no creationTimestamp.
+// decoded with [encoding/json]. If the objects do not determine a value, the error
+// says how to change them. That happens if the value may come from valueFrom or
+// envFrom, if the waypoint's pods differ, or if two objects compete to set it and
+// have no creationTimestamp.
 package waypointpod
 
 import (

@@ -120,14 +120,13 @@ type Sources struct {
 // invalid patch, and if istiod would take the oldest of several ConfigMaps, and the
 // choice is open and matters.
 //
-// The first of these sources that sets a value decides:
+// The image and each setting come from the first of these sources that has them:
 //
-//  1. The ConfigMap in the parametersRef of g sets the image and the settings.
-//  2. So does the oldest ConfigMap with defaults for the GatewayClass.
-//  3. The annotation sidecar.istio.io/proxyImage sets the image.
-//  4. ProxyConfig resources, from the most specific to the mesh-wide one, and
-//     then MeshConfig set the settings.
-//  5. So does the annotation proxy.istio.io/config.
+//  1. The ConfigMap in the parametersRef of g.
+//  2. The oldest ConfigMap with defaults for the GatewayClass.
+//  3. For the image, the annotation sidecar.istio.io/proxyImage.
+//  4. For a setting, ProxyConfig resources from the most specific to the mesh-wide
+//     one, then MeshConfig, and then the annotation proxy.istio.io/config.
 func (s *Sources) Render(g *Gateway) (Pod, error) {
 	variables := s.variablesFor(g)
 	pod := Pod{

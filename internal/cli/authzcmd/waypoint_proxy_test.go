@@ -7,6 +7,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -239,6 +240,7 @@ func TestCommandsFollowStricterGrants(t *testing.T) {
 		`parentRefs: [{kind: Service, group: "", name: cart}], rules: [{matches: [{path: {value: /app}}], backendRefs: [{name: cart, port: 80}], `+
 			`filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}]}]`)
 	office := allowRulesYAML("p", cartTargetRef, "{from: [{source: {remoteIpBlocks: [198.51.100.0/24]}}]}")
+	noPods := denyRuleYAML("p", "{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}")
 	ingress := gatewayYAML("edge", "istio", "")
 	var all []commandCase
 	for _, c := range []struct {
@@ -254,6 +256,8 @@ func TestCommandsFollowStricterGrants(t *testing.T) {
 		{"whole segment", deniesBehindRewrite, predictedRequest{"web/front", "/app/cart", ""}, isAllowed},
 		{"address from an application", office, predictedRequest{"shop/cart", "/", "198.51.100.7"}, isDenied},
 		{"address from a gateway", office + ingress, predictedRequest{"shop/edge-istio", "/", "198.51.100.7"}, isAllowed},
+		{"application in a denied range", noPods, predictedRequest{"shop/cart", "/", "198.51.100.7"}, isDenied},
+		{"gateway in a denied range", noPods + ingress, predictedRequest{"shop/edge-istio", "/", "198.51.100.7"}, isDenied},
 		{"address from an unknown client", office, predictedRequest{"web/front", "/", "198.51.100.7"}, "depends on the client's role"},
 	} {
 		mesh := func(image string) string {
@@ -289,6 +293,10 @@ func TestDiffTriesNamedValuesOnGowaypoint(t *testing.T) {
 		return allowRulesYAML("a", cartTargetRef, "{to: [{operation: {paths: ["+paths+"]}}]}")
 	}
 	clients := allowRulesYAML("clients", cartTargetRef, frontRule)
+	office := allowRulesYAML("office", cartTargetRef, "{from: [{source: {remoteIpBlocks: [198.51.100.0/24]}}]}")
+	noPods := denyRuleYAML("d", "{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}")
+	allButPods := allowRulesYAML("a", cartTargetRef, "{from: [{source: {notRemoteIpBlocks: [10.0.0.0/8]}}]}")
+	noPuts := denyRuleYAML("d", "{to: [{operation: {methods: [PUT]}}], when: [{key: remote.ip, values: [10.0.0.0/8], notValues: [10.1.0.0/16]}]}")
 	ours, envoy := meshWithWaypoint(waypointWithImage(gowaypointImage)), meshWithWaypoint(waypointWithImage(""))
 	var all []commandCase
 	for _, c := range []struct{ name, before, after, want string }{
@@ -299,6 +307,11 @@ func TestDiffTriesNamedValuesOnGowaypoint(t *testing.T) {
 		{"exempted host", deny("hosts: [a.example]"), deny("hosts: [a.example], notHosts: ['a.example:80']"), opens},
 		{"granted escape", allowPaths("'/users/{*}'"), allowPaths("'/users/{*}', /users/a%2Fb"), opens},
 		{"denial in another spelling", allowPaths("/health"), allowPaths("/health") + deny("paths: [/Health/]"), "ALLOWED -> DENIED"},
+		{"callers are denied", office, office + noPods, "ALLOWED -> DENIED"},
+		{"callers are no longer denied", office + noPods, office, opens},
+		{"callers are no longer denied a method", office + noPuts, office, opens},
+		{"fewer callers are denied", office + noPods, office + strings.Replace(noPods, "/8", "/16", 1), opens},
+		{"denial becomes an exception", noPods, allButPods, opens},
 		{"harmless edit", deny("paths: [/a, /b]"), deny("paths: [/b, /a, /a]"), plainProof},
 	} {
 		code := exitDenied
@@ -311,6 +324,47 @@ func TestDiffTriesNamedValuesOnGowaypoint(t *testing.T) {
 			commandCase{c.name + " on Envoy", editedFiles(envoy, c.before, c.after), diffOldAndNew, exitOK, plainProof})
 	}
 	runCommandCases(t, all)
+}
+
+// TestOnlyGowaypointTestsCallingPod covers a DENY rule for the range of the calling pod. On
+// Envoy, a pod evades remoteIpBlocks with a header, so ipBlocks is not redundant beside it.
+func TestOnlyGowaypointTestsCallingPod(t *testing.T) {
+	const (
+		forwarded = "{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}"
+		direct    = "{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}"
+		check     = "check m.yaml --for shop/cart --source web/front --remote-ip 198.51.100.7"
+	)
+	one := denyRuleYAML("p", forwarded)
+	both := denyRuleYAML("p", forwarded+", "+direct)
+	ours, envoy := meshWithWaypoint(waypointWithImage(gowaypointImage)), meshWithWaypoint(waypointWithImage(""))
+	atSidecar := filesFromManifests(sidecarMesh(), policyYAML("p", cartSelector+", action: DENY, rules: ["+forwarded+"]"))
+	withGatewayAt := func(address string) string {
+		labeled := strings.Replace(ours, useWaypointLabels, useWaypointLabels+", istio.io/ingress-use-waypoint: 'true'", 1)
+		return fakeKubectl(t, labeled, one, gatewayYAML("edge", "istio", ""),
+			"---\n{apiVersion: v1, kind: Pod, metadata: {name: edge, namespace: shop, labels: {gateway.networking.k8s.io/gateway-name: edge}}, "+
+				"spec: {serviceAccountName: edge-istio}, status: {podIP: "+address+"}}\n")
+	}
+	office := allowRulesYAML("office", cartTargetRef, "{from: [{source: {remoteIpBlocks: [198.51.100.0/24]}}]}")
+	listing := func(gateways string) map[string]string {
+		mesh := meshWithWaypoint(waypointWithSetting(gowaypointImage, proxysetting.TrustedGateways, gateways), office)
+		return editedFiles(mesh, one, "")
+	}
+	onlyOffice := denyRuleYAML("p", forwarded+", {from: [{source: {notRemoteIpBlocks: [198.51.100.0/24]}}]}")
+	const fromGateway = "check --for shop/cart --source shop/edge-istio --remote-ip 198.51.100.7"
+
+	runCommandCases(t, []commandCase{
+		{"sidecar", atSidecar, check + " --source-ip 10.0.0.7", exitOK, "ALLOW"},
+		{"unknown proxy", filesFromManifests(one), check + " --source-ip 10.0.0.7", exitError, dependsOnProxy},
+		{"gateway's pod in the range", nil, fromGateway + withGatewayAt("10.0.0.7"), exitDenied, "DENY"},
+		{"gateway's pod outside the range", nil, fromGateway + withGatewayAt("172.16.0.7"), exitOK, "ALLOW"},
+		{"diff", editedFiles(envoy, both, one), diffOldAndNew, exitDenied, "DENIED -> ALLOWED"},
+		{"diff of an ordinary edit", editedFiles(ours, one, ""), diffOldAndNew, exitDenied, "!on gowaypoint"},
+		{"diff with a listed gateway", listing("cluster.local/ns/edge/sa/nginx"), diffOldAndNew, exitDenied, "ns/edge/sa/nginx"},
+		{"diff with listed gateways", listing("cluster.local/ns/edge/*"), diffOldAndNew, exitDenied, "on gowaypoint"},
+		{"diff without gateways", listing("none"), diffOldAndNew, exitOK, plainProof},
+		{"lint on gowaypoint", filesFromManifests(ours, onlyOffice), "lint m.yaml --disable forwarded-address", exitOK, "!redundant"},
+		{"lint", filesFromManifests(envoy, both), "lint m.yaml --disable forwarded-address,ip-at-waypoint", exitOK, "!redundant"},
+	})
 }
 
 // TestFilesChangeSettingsOfRunningPods verifies that pods show a waypoint's settings, except

@@ -351,7 +351,7 @@ spec: {hosts: [a.example, b.example], resolution: DNS, ports: [{name: db, number
 			name:     "source IP beside the remote IP",
 			intended: rulePolicy("ip", onCart+`, action: DENY, rules: [{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}, {from: [{source: {ipBlocks: [10.1.1.1]}}]}]`),
 			loaded:   rulePolicy("ip", onCart+`, action: DENY, rules: [{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}]`),
-			want:     unchecked(onlyEquivalent),
+			want:     different("allow more"), // on Envoy, that pod can forward another address
 		},
 		{
 			name:     "missing rule for a path that normalization produces",

@@ -40,6 +40,7 @@ func TestSaferDenialIsAccepted(t *testing.T) {
 		grants = `rules: [{to: [{operation: {paths: ["*.css", "/users/{*}"]}}]}]`
 		office = `rules: [{from: [{source: {remoteIpBlocks: [203.0.113.0/24]}}]}]`
 		pods   = `rules: [{from: [{source: {remoteIpBlocks: [203.0.113.0/24, 127.0.0.0/8]}}]}]`
+		noPods = `action: DENY, rules: [{from: [{source: {remoteIpBlocks: [127.0.0.0/8]}}]}]`
 		noApp  = `action: DENY, rules: [{to: [{operation: {paths: [/app/*]}}]}]`
 	)
 	for _, c := range []struct {
@@ -54,6 +55,8 @@ func TestSaferDenialIsAccepted(t *testing.T) {
 		{grants, bothSettings, "/users/7%2Ftokens", OutcomeMismatch},
 		{grants, bothSettings, "/admin;.css", OutcomeAsExpected},
 		{office, bothSettings, "/", OutcomeMismatch},
+		{noPods, "", "/", OutcomeAsExpected},
+		{noPods, bothSettings, "/", OutcomeAsExpected},
 		{noApp, rewriteOfApp, "/appx", OutcomeAsExpected},
 		{noApp, rewriteOfApp, "/app", OutcomeMismatch},
 		{noApp, "", "/appx", OutcomeMismatch},
