@@ -33,8 +33,21 @@ func (r *binaryReader) skipVector(skipEntry func()) {
 
 func (r *binaryReader) skipIndex() { r.readU32() }
 
+// These are the prefixes of a reference type that a heap type follows.
+const (
+	typeRefNull = 0x63
+	typeRef     = 0x64
+)
+
+func (r *binaryReader) skipType() {
+	if prefix := r.readByte(); prefix == typeRefNull || prefix == typeRef {
+		r.skipLEB128(5)
+	}
+}
+
 func (r *binaryReader) skipGlobal() {
-	r.readBytes(2) // the type, and whether it is mutable
+	r.skipType()
+	r.readByte() // whether it is mutable
 	r.skipConstant()
 }
 
@@ -68,7 +81,7 @@ func (r *binaryReader) skipPlacement() (flags uint32) {
 func (r *binaryReader) skipElementSegment() {
 	flags := r.skipPlacement()
 	if flags&(segmentIsPassive|segmentHasIndex) != 0 {
-		r.readByte() // the type of the elements
+		r.skipType()
 	}
 	if flags&segmentHasExpressions != 0 {
 		r.skipVector(r.skipConstant)
@@ -86,7 +99,7 @@ func (r *binaryReader) skipDataSegment() {
 func (r *binaryReader) skipConstant() {
 	for op := r.readByte(); op != opEnd && r.err == nil; op = r.readByte() {
 		switch op {
-		case opConst, opGlobalGet, 0xd2: // ref.func
+		case opConst, opGlobalGet, 0xd0, 0xd2: // ref.null and ref.func
 			r.skipLEB128(5)
 		case 0x42: // i64.const
 			r.skipLEB128(10)
@@ -94,8 +107,6 @@ func (r *binaryReader) skipConstant() {
 			r.readBytes(4)
 		case 0x44: // f64.const
 			r.readBytes(8)
-		case 0xd0: // ref.null
-			r.readByte()
 		case 0xfd: // v128.const, whose opcode has a second byte
 			r.readBytes(1 + 16)
 		default:
