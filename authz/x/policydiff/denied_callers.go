@@ -32,10 +32,16 @@ func (pr *prover) tryDeniedCallers(classes []*requestClass) error {
 
 		for _, was := range before {
 			for _, is := range after {
+				if !is.mayRunGowaypoint {
+					continue
+				}
 				allowedByEnvoy := s.And(s.Or(class.members...), was.passesEnvoy, is.passesEnvoy)
 				within := s.And(allowedByEnvoy, pr.isGatewayOf(is.runtime))
 				for q := range s.Stopped(was.gate, is.gate, within) {
 					pr.tryCaller(q)
+				}
+				if !was.mayRunGowaypoint {
+					continue // Envoy has not denied those callers.
 				}
 				for q := range s.Stopped(is.gate, was.gate, within) {
 					pr.tryCaller(q)
@@ -46,10 +52,11 @@ func (pr *prover) tryDeniedCallers(classes []*requestClass) error {
 	return nil
 }
 
-// A calledWaypoint is a waypoint that sees the client, and may run gowaypoint.
+// A calledWaypoint is a waypoint that sees the client.
 type calledWaypoint struct {
-	rules   *proxypath.ProxyRules
-	runtime *query.Waypoint
+	rules            *proxypath.ProxyRules
+	runtime          *query.Waypoint
+	mayRunGowaypoint bool
 	// gate has the rules as gowaypoint tests them.
 	gate *solver.Gate
 	// passesEnvoy holds for the requests that reach the waypoint, and that all proxies on
@@ -61,21 +68,25 @@ type calledWaypoint struct {
 func (pr *prover) waypointsOf(ev *evaluator, cases []proxypath.Case) (all []calledWaypoint, err error) {
 	s := pr.solver
 	for _, one := range cases {
-		if len(one.Proxies) == 0 || !one.Proxies[0].MayRunGowaypoint() || one.Views[0].TCP {
+		if len(one.Proxies) == 0 || one.Proxies[0].Runtime() == nil || one.Views[0].TCP {
 			continue
 		}
-		rules, err := ev.CompiledRulesForProxy(&one.Proxies[0])
+		p := &one.Proxies[0]
+		rules, err := ev.CompiledRulesForProxy(p)
 		if err != nil {
 			return nil, err
 		}
 
-		i := slices.IndexFunc(all, func(w calledWaypoint) bool { return w.rules == rules })
+		// A canary can have the same rules on another proxy.
+		i := slices.IndexFunc(all, func(w calledWaypoint) bool {
+			return w.rules == rules && w.mayRunGowaypoint == p.MayRunGowaypoint()
+		})
 		if i < 0 {
 			i = len(all)
 			view := one.Views[0]
 			view.TestsCaller = true
 			gate := s.Gate(rules.AuthzFilterChain, view)
-			all = append(all, calledWaypoint{rules, one.Proxies[0].Runtime(), gate, solver.False})
+			all = append(all, calledWaypoint{rules, p.Runtime(), p.MayRunGowaypoint(), gate, solver.False})
 		}
 		all[i].passesEnvoy = s.Or(all[i].passesEnvoy, s.And(one.When, one.Gate.Passes()))
 	}

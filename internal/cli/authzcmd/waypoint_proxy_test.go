@@ -362,6 +362,8 @@ func TestOnlyGowaypointTestsCallingPod(t *testing.T) {
 		{"diff with a listed gateway", listing("cluster.local/ns/edge/sa/nginx"), diffOldAndNew, exitDenied, "ns/edge/sa/nginx"},
 		{"diff with listed gateways", listing("cluster.local/ns/edge/*"), diffOldAndNew, exitDenied, "on gowaypoint"},
 		{"diff without gateways", listing("none"), diffOldAndNew, exitOK, plainProof},
+		{"diff of a switch with a new rule", editedFiles(office, envoy, ours+one), diffOldAndNew, exitDenied, "ALLOWED -> DENIED"},
+		{"diff of a switch without the rule", editedFiles(office, envoy+one, ours), diffOldAndNew, exitOK, "!DENIED -> ALLOWED"},
 		{"lint on gowaypoint", filesFromManifests(ours, onlyOffice), "lint m.yaml --disable forwarded-address", exitOK, "!redundant"},
 		{"lint", filesFromManifests(envoy, both), "lint m.yaml --disable forwarded-address,ip-at-waypoint", exitOK, "!redundant"},
 	})
