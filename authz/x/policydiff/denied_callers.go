@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/solver"
@@ -18,7 +19,19 @@ import (
 
 // tryDeniedCallers adds the changes for requests that Envoy allows in both revisions, and that
 // gowaypoint denies in one because of the caller's address.
-func (pr *prover) tryDeniedCallers(classes []*requestClass) error {
+func (pr *prover) tryDeniedCallers() error {
+	if pr.settings.TCP || !slices.ContainsFunc(pr.rules, dnf.DeniesRemoteAddresses) || !pr.after.mayRunGowaypoint() {
+		return nil
+	}
+	edited := editedWaypointRules(pr.before.enforcedPolicies, pr.after.enforcedPolicies)
+	if !slices.ContainsFunc(slices.Concat(edited.Before, edited.After), dnf.DeniesRemoteAddresses) {
+		return nil
+	}
+	classes, err := pr.requestClasses()
+	if err != nil {
+		return err
+	}
+
 	s := pr.solver
 	for _, class := range classes {
 		before, err := pr.waypointsOf(pr.before, class.cases.Before)

@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -74,7 +73,9 @@ func fingerprintOfEdit(old, current *evaluator, o *Options, isPolicyChanged func
 		!slices.ContainsFunc(current.enforcedPolicies, isChanged)
 	both := joinFingerprints([]fingerprint{old.fingerprint, current.fingerprint})
 	triesReadings := o.TryReadings && current.mayRunGowaypoint()
-	digest := sha256.Sum256([]byte(both.proxies + both.policies + strconv.FormatBool(triesReadings)))
+	triesCallers := o.TryCallers && current.mayRunGowaypoint()
+	searches := fmt.Sprint(triesReadings, triesCallers, triesCallers && old.mayRunGowaypoint())
+	digest := sha256.Sum256([]byte(both.proxies + both.policies + searches))
 	return hex.EncodeToString(digest[:]), same
 }
 

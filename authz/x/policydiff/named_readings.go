@@ -63,9 +63,6 @@ func (pr *prover) tryNamedReadings() error {
 			}
 		}
 	}
-	if slices.ContainsFunc(rules, dnf.DeniesRemoteAddresses) {
-		return pr.tryDeniedCallers(classes)
-	}
 	return nil
 }
 
