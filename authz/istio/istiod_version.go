@@ -11,11 +11,11 @@ import (
 // release.
 //
 // Differences between releases were found by reading the source code of 1.24.0
-// through 1.32.3. For V124, V127 and the newest release, tests compare the output
+// through 1.32.4. For V124, V127 and the newest release, tests compare the output
 // for each policy with the output of istiod's own code.
 type Version uint16
 
-// These constants name the newest known release, 1.32.3, and the first releases
+// These constants name the newest known release, 1.32.4, and the first releases
 // of some minor versions.
 const (
 	Newest Version = 0
@@ -27,7 +27,7 @@ const (
 
 // newestKnownVersion is the release that [Newest] stands for. A test compares it
 // with the release that the tests link.
-const newestKnownVersion = V132 + 3
+const newestKnownVersion = V132 + 4
 
 // oldestSupportedVersion is the first release with service waypoints in their
 // current form.
@@ -95,7 +95,7 @@ func parseVersion(s string) (v Version, hasPatch bool, err error) {
 
 // EffectiveVersion reports whether the Istio version s is newer than the newest
 // release that this package knows. If so, [ParseVersion] treats s as that release,
-// and EffectiveVersion returns its name, such as "1.32.3". Use it to warn the user
+// and EffectiveVersion returns its name, such as "1.32.4". Use it to warn the user
 // about the substitution.
 func EffectiveVersion(s string) (known string, ok bool) {
 	if v, _, _ := parseVersion(s); v <= newestKnownVersion {

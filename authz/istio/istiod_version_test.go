@@ -28,8 +28,8 @@ func TestParseVersion(t *testing.T) {
 	if got := newVersion(27, 3).String(); got != "1.27.3" {
 		t.Errorf(`version = %q, want "1.27.3"`, got)
 	}
-	if Newest.String() != "1.32.3" {
-		t.Errorf("Newest = %v, want 1.32.3", Newest)
+	if Newest.String() != "1.32.4" {
+		t.Errorf("Newest = %v, want 1.32.4", Newest)
 	}
 }
 
@@ -49,8 +49,8 @@ func TestNamesPatch(t *testing.T) {
 // release.
 func TestEffectiveVersion(t *testing.T) {
 	for s, want := range map[string]string{
-		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.3": "", "1.33": "1.32.3",
-		"1.32.4": "1.32.3", "v1.40.2": "1.32.3", "latest": "",
+		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.4": "", "1.33": "1.32.4",
+		"1.32.5": "1.32.4", "v1.40.2": "1.32.4", "latest": "",
 	} {
 		if got, ok := EffectiveVersion(s); (got != want && ok) || ok != (want != "") {
 			t.Errorf("%q: taken as %q, %v, want %q", s, got, ok, want)

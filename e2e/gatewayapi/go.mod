@@ -24,8 +24,8 @@ require (
 	github.com/prometheus/prometheus v0.316.0
 	google.golang.org/grpc v1.86.0
 	google.golang.org/protobuf v1.36.12
-	istio.io/api v1.32.3-0.20270106193202-b76090441202
-	istio.io/istio v1.32.3
+	istio.io/api v1.32.3-0.20270107084502-65e628896d99
+	istio.io/istio v1.32.4
 	k8s.io/apiextensions-apiserver v0.37.3
 	k8s.io/apimachinery v0.37.3
 	k8s.io/client-go v0.37.3

@@ -64,5 +64,5 @@ require (
 	golang.org/x/text v0.45.0 // indirect
 	google.golang.org/genproto/googleapis/api v0.0.0-20261221170044-6871568f69e5 // indirect
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20261221170044-6871568f69e5 // indirect
-	istio.io/api v1.32.3-0.20270106193202-b76090441202 // indirect
+	istio.io/api v1.32.3-0.20270107084502-65e628896d99 // indirect
 )
