@@ -27,6 +27,15 @@ func newEnvReader(list []string, rep *settingReportList) envReader {
 
 func (e envReader) getString(name, def string) string { return cmp.Or(e.vars[name], def) }
 
+// firstSet returns name if that variable is set, even to the empty string, and otherwise
+// oldName. Istio's agent reads a renamed variable in the same way.
+func (e envReader) firstSet(name, oldName string) string {
+	if _, isSet := e.vars[name]; isSet {
+		return name
+	}
+	return oldName
+}
+
 func parseEnv[T any](e envReader, name string, def T, parse func(string) (T, error)) T {
 	text := e.vars[name]
 	if text == "" {
@@ -132,7 +141,18 @@ var unsupportedEnvVars = map[string]struct {
 	"ISTIO_META_LOAD_STATS_CONFIG_JSON":       {"", true, "load reporting (LRS) is not supported"},
 	"ENVOY_STATUS_PORT_ENABLE_PROXY_PROTOCOL": {"false", true, "the health port does not support the PROXY protocol"},
 	"PEER_METADATA_DISCOVERY":                 {"true", false, "always enabled for a waypoint"},
+
+	"WASM_MODULE_EXPIRY":                         {"", false, fixedModuleFetching},
+	"WASM_PURGE_INTERVAL":                        {"", false, fixedModuleFetching},
+	"WASM_HTTP_REQUEST_TIMEOUT":                  {"", false, fixedModuleFetching},
+	"WASM_HTTP_REQUEST_MAX_RETRIES":              {"", false, fixedModuleFetching},
+	"TRAFFIC_EXTENSION_MODULE_EXPIRY":            {"", false, fixedModuleFetching},
+	"TRAFFIC_EXTENSION_PURGE_INTERVAL":           {"", false, fixedModuleFetching},
+	"TRAFFIC_EXTENSION_HTTP_REQUEST_TIMEOUT":     {"", false, fixedModuleFetching},
+	"TRAFFIC_EXTENSION_HTTP_REQUEST_MAX_RETRIES": {"", false, fixedModuleFetching},
 }
+
+const fixedModuleFetching = "the timeouts, retries and cache for Wasm modules are not configurable"
 
 func (e envReader) reportUnsupportedEnvVars() {
 	for name, n := range unsupportedEnvVars {

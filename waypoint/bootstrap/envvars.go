@@ -38,11 +38,6 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 		}
 	}
 	b.LogDenialReasons = env.getBool(envLogDenialReasons, false)
-	for host := range strings.SplitSeq(env.vars["WASM_INSECURE_REGISTRIES"], ",") {
-		if host = strings.TrimSpace(host); host != "" {
-			b.InsecureRegistries = append(b.InsecureRegistries, host)
-		}
-	}
 	b.readWasmLimits(env)
 	b.DisableFailureLog = !env.getBool(envLogFailures, true)
 	b.TrustedGateways = parseList(env, proxysetting.TrustedGateways, proxysetting.ParseGateways)
@@ -68,9 +63,16 @@ func parseList[T any](env envReader, name string, parse func(string) ([]T, []err
 
 // readWasmLimits reads the variables that restrict Wasm fetching in Istio's
 // agent. As in the agent, an invalid range is reported and the other ranges
-// still apply.
+// still apply. Istio 1.33 has renamed two of the variables, and reads both names.
 func (b *Bootstrap) readWasmLimits(env envReader) {
-	const blocked, size = "BLOCKED_CIDRS_IN_WASM_FETCH", "ISTIO_WASM_MAX_BINARY_SIZE_BYTES"
+	insecure := env.firstSet("TRAFFIC_EXTENSION_INSECURE_REGISTRIES", "WASM_INSECURE_REGISTRIES")
+	for host := range strings.SplitSeq(env.vars[insecure], ",") {
+		if host = strings.TrimSpace(host); host != "" {
+			b.InsecureRegistries = append(b.InsecureRegistries, host)
+		}
+	}
+
+	blocked := env.firstSet("BLOCKED_CIDRS_IN_TRAFFIC_EXTENSION_FETCH", "BLOCKED_CIDRS_IN_WASM_FETCH")
 	for text := range strings.SplitSeq(env.vars[blocked], ",") {
 		text = strings.TrimSpace(text)
 		if p, err := netip.ParsePrefix(text); err == nil {
@@ -79,6 +81,8 @@ func (b *Bootstrap) readWasmLimits(env envReader) {
 			env.settingReports.add(true, "env "+blocked, text, "invalid CIDR range; only the other ranges are blocked")
 		}
 	}
+
+	const size = "ISTIO_WASM_MAX_BINARY_SIZE_BYTES"
 	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
 }
 

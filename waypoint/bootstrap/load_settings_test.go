@@ -361,3 +361,23 @@ func TestWasmFetchSettings(t *testing.T) {
 		t.Errorf("got size limit %d, want 1000", got)
 	}
 }
+
+// TestRenamedWasmVariables verifies that the names of Istio 1.33 take precedence, as in its
+// agent.
+func TestRenamedWasmVariables(t *testing.T) {
+	const (
+		oldNames = "BLOCKED_CIDRS_IN_WASM_FETCH=10.0.0.0/8 WASM_INSECURE_REGISTRIES=old.example "
+		newNames = "BLOCKED_CIDRS_IN_TRAFFIC_EXTENSION_FETCH=fd00::/8 TRAFFIC_EXTENSION_INSECURE_REGISTRIES=new.example"
+	)
+	for variables, want := range map[string]string{
+		oldNames:            "[10.0.0.0/8] [old.example]",
+		newNames:            "[fd00::/8] [new.example]",
+		oldNames + newNames: "[fd00::/8] [new.example]",
+		oldNames + "TRAFFIC_EXTENSION_INSECURE_REGISTRIES=": "[10.0.0.0/8] []",
+	} {
+		b := loadWithEnv(t, strings.Fields(variables)...)
+		if got := fmt.Sprint(b.WasmBlockedRanges, b.InsecureRegistries); got != want {
+			t.Errorf("%s: the blocked ranges and insecure registries are %s, want %s", variables, got, want)
+		}
+	}
+}

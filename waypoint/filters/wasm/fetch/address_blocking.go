@@ -36,7 +36,8 @@ func (f *Fetcher) checkAddress(_, address string, _ syscall.RawConn) error {
 	}
 	for _, p := range f.BlockedRanges {
 		if p.Contains(to.Addr().Unmap().WithZone("")) {
-			return &forbiddenAddressError{to.Addr(), "BLOCKED_CIDRS_IN_WASM_FETCH contains " + p.String()}
+			reason := "BLOCKED_CIDRS_IN_TRAFFIC_EXTENSION_FETCH or BLOCKED_CIDRS_IN_WASM_FETCH contains " + p.String()
+			return &forbiddenAddressError{to.Addr(), reason}
 		}
 	}
 	return nil
