@@ -18,9 +18,10 @@ type PickContext struct {
 	// clusters.
 	OriginalDst netip.AddrPort
 	// DynamicDNSHost is the host that the client requested, taken from the
-	// request's authority or the session's SNI. It is used by clusters whose
-	// endpoints are DNS names chosen by clients. DynamicDNSPort applies if
-	// DynamicDNSHost has no port; zero means the cluster's configured port.
+	// filter state, the request's authority or the session's SNI. It is used by
+	// clusters whose endpoints are DNS names chosen by clients. DynamicDNSPort
+	// applies if DynamicDNSHost has no port; zero means the cluster's configured
+	// port.
 	DynamicDNSHost string
 	DynamicDNSPort uint16
 	// TriedHosts lists the hosts used by earlier attempts of the same request

@@ -97,9 +97,8 @@ func (p *HashPolicy) hashHeader(h *message.Head) (uint64, bool) {
 
 // CookieValue returns the value for a new session affinity cookie of the client at remote,
 // on the connection with the given ID. As with a sidecar, all requests of one client on one
-// connection get the same value. Behind a gateway, whose connections carry the requests of
-// many clients, remote must be the forwarded address. Envoy hashes only the connection's
-// addresses, which all tunnels of an HBONE connection share.
+// connection get the same value. Envoy hashes only the connection's addresses, which all
+// tunnels of an HBONE connection share.
 func CookieValue(remote netip.AddrPort, connID uint64) string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(fmt.Sprint(remote, " ", connID)))
 }

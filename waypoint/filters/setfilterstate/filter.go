@@ -8,7 +8,11 @@
 //
 // The HTTP filter is configured by
 // envoy.extensions.filters.http.set_filter_state.v3.Config and supports
-// on_request_headers and clear_route_cache. The network filter is configured by
+// on_request_headers and clear_route_cache. The same message configures it for a
+// route. As in Envoy, those values are set after the filter's own, the most
+// specific ones last, and a route's clear_route_cache has no effect.
+//
+// The network filter is configured by
 // envoy.extensions.filters.network.set_filter_state.v3.Config and supports
 // on_new_connection and on_downstream_tls_handshake, which coincide because
 // there is no downstream TLS. A value supports object_key, factory_key,
@@ -17,7 +21,8 @@
 //
 // The proxy fails closed on:
 //   - on_downstream_data
-//   - factories other than those for addresses, strings and booleans
+//   - factories other than those for addresses, strings, booleans and the host and
+//     port of a dynamic DNS cluster
 //   - formats other than text
 //   - unknown format operators
 //   - a %CEL(...)% expression with an attribute that no request has
@@ -28,7 +33,9 @@
 // has no URI then has the principal "-", which matches a rule with principals
 // ["*"]. This filter instead leaves the key unset if none of the operators has
 // a value. It also removes any value that an earlier filter or the outer
-// connection of the tunnel stored under that key.
+// connection of the tunnel stored under that key. A missing host for dynamic DNS
+// is stored as an empty one instead, so that the request fails, as it does in
+// Envoy, and does not go to the host that the client has named.
 package setfilterstate
 
 import (
@@ -37,12 +44,14 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	commonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
@@ -52,12 +61,20 @@ import (
 
 // NewHTTPCompiler returns the compiler of the HTTP filter.
 func NewHTTPCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] {
-	return filter.NewCompiler(func(name filter.Named, c *httpv3.Config) (filter.HTTPFilter, error) {
-		entries, err := compileValues("on_request_headers[%d].%w", c.GetOnRequestHeaders(), o)
+	const errFormat = "on_request_headers[%d].%w"
+	compiler := filter.NewCompiler(func(name filter.Named, c *httpv3.Config) (filter.HTTPFilter, error) {
+		entries, err := compileValues(errFormat, c.GetOnRequestHeaders(), o)
 		if err != nil {
 			return nil, err
 		}
 		return &httpFilter{Named: name, entries: entries, clearRouteCache: c.GetClearRouteCache()}, nil
+	})
+	return filter.WithPerRouteConfig(compiler, func(c *httpv3.Config) (*routeConfig, error) {
+		entries, err := compileValues(errFormat, c.GetOnRequestHeaders(), o)
+		if err != nil {
+			return nil, err
+		}
+		return &routeConfig{entries: entries}, nil
 	})
 }
 
@@ -109,6 +126,7 @@ var keysParsedAsAddress = map[string]bool{
 // one connection to an internal listener between tunnels.
 var supportedStringObjectTypes = map[string]bool{
 	"envoy.string": true, "envoy.hashable_string": true, "istio.hashable_string": true,
+	filter.DynamicHostKey: true,
 }
 
 // boolFactoryName is the set_filter_state factory_key for boolean values. If
@@ -122,6 +140,7 @@ type filterStateEntry struct {
 	valueFormat *format.Format
 	isAddress   bool // the value must be "ip:port"
 	isBool      bool // the value must be "true" or "false"
+	isPort      bool // the value must be a number
 	sharing     filter.UpstreamSharingMode
 	skipIfEmpty bool
 }
@@ -141,6 +160,8 @@ func compileValue(v *commonv3.FilterStateValue, o format.Options) (filterStateEn
 		e.isAddress = true
 	case factory == boolFactoryName:
 		e.isBool = true
+	case factory == filter.DynamicPortKey:
+		e.isPort = true
 	case !supportedStringObjectTypes[factory]:
 		if v.GetFactoryKey() == "" {
 			return e, fmt.Errorf("object_key: %q has no supported factory; set factory_key", e.key)
@@ -191,12 +212,19 @@ func (e *filterStateEntry) computeValue(
 	switch {
 	case e.skipIfEmpty && len(*buf) == 0:
 		return "", actionKeepExistingValue
+	case !ok && e.key == filter.DynamicHostKey:
+		return "", actionSet
 	case !ok:
 		return "", actionRemove
 	}
 	text = intern(*buf)
 	if e.isBool && text != "true" && text != "false" {
 		return "", actionKeepExistingValue
+	}
+	if e.isPort {
+		if _, err := strconv.ParseUint(text, 10, 32); err != nil {
+			return "", actionKeepExistingValue
+		}
 	}
 	if !e.isAddress {
 		return text, actionSet
@@ -239,8 +267,11 @@ type httpFilter struct {
 	clearRouteCache bool
 }
 
-// Request computes the configured values and stores them in the request's
-// filter state.
+// A routeConfig holds the values that one level of the route configuration sets.
+type routeConfig struct{ entries []filterStateEntry }
+
+// Request computes the values of the filter and of the route, and stores them in
+// the request's filter state.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	// The principals belong to this TLS connection, and nothing has copied them
 	// to the record yet.
@@ -248,11 +279,27 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		x.Record.PeerPrincipal = x.Conn.PeerURISAN
 		x.Record.LocalPrincipal = x.Conn.LocalURISAN
 	}
+
+	storeValues(x, f.entries)
+	for _, config := range route.FilterConfigs(x, f.Name()) {
+		if c, ok := config.(*routeConfig); ok {
+			storeValues(x, c.entries)
+		}
+	}
+
+	if f.clearRouteCache {
+		x.ClearRoute()
+	}
+	return filter.Continue
+}
+
+// storeValues computes the values of entries, and stores them in the filter state of x.
+func storeValues(x *filter.Exchange, entries []filterStateEntry) {
 	existing := func(b []byte) string {
 		return internString(b, x.Request.Authority, x.Conn.RemoteAddrString, x.Conn.PeerURISAN, x.Conn.LocalURISAN)
 	}
-	for i := range f.entries {
-		e := &f.entries[i]
+	for i := range entries {
+		e := &entries[i]
 		text, o := e.computeValue(x.Record, existing)
 		switch o {
 		case actionKeepExistingValue:
@@ -272,10 +319,6 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 			x.Record.LocalPrincipal = text
 		}
 	}
-	if f.clearRouteCache {
-		x.ClearRoute()
-	}
-	return filter.Continue
 }
 
 type networkFilter struct {

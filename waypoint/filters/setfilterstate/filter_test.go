@@ -207,3 +207,39 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		t.Error("compiling on_downstream_data succeeded, want an error")
 	}
 }
+
+// dynamicDNSConfigJSON has the values that Istio 1.33 sets on a route, with headers as their source.
+const dynamicDNSConfigJSON = `{"on_request_headers":[
+	{"object_key":"envoy.upstream.dynamic_host","format_string":{"text_format_source":{"inline_string":"%REQ(x-host)%"}}},
+	{"object_key":"envoy.upstream.dynamic_port","format_string":{"text_format_source":{"inline_string":"%REQ(x-port)%"}}}]}`
+
+func TestRouteSelectsDynamicDNSTarget(t *testing.T) {
+	f := compileHTTP(t, `{"on_request_headers":[
+		{"object_key":"envoy.upstream.dynamic_port","format_string":{"text_format_source":{"inline_string":"8443"}}}]}`)
+	compiler := setfilterstate.NewHTTPCompiler(format.Options{})
+	perRoute, err := compiler.NewPerRouteConfig(ParseJSON(t, &httpv3.Config{}, dynamicDNSConfigJSON))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, c := range []struct {
+		headers  []string
+		wantHost string
+		wantPort uint16
+	}{
+		{[]string{"x-host: api.example", "x-port: 443"}, "api.example", 443},
+		{[]string{"x-host: api.example", "x-port: https"}, "api.example", 8443}, // the filter's own value stays
+		{[]string{"x-host: api.example", "x-port: 65536"}, "api.example", 80},
+		{[]string{"x-host: api.example", "x-port: 0"}, "api.example", 80},
+		{[]string{"x-port: 443"}, "", 443},
+	} {
+		x := NewExchangeOnConn(newFakeHBONEConn(), "GET", "/", c.headers...)
+		GetFakeCallbacks(x).PerRouteConfig = perRoute
+		f.Request(x)
+
+		host, port := filter.DynamicDNSTarget(x.FilterState, "client.example", 80)
+		if host != c.wantHost || port != c.wantPort {
+			t.Errorf("%q: the target is %q, port %d, want %q, port %d", c.headers, host, port, c.wantHost, c.wantPort)
+		}
+	}
+}
