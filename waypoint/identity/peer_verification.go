@@ -315,8 +315,18 @@ func (v *peerVerifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) 
 	if checked {
 		return nil
 	}
-	return err
+	return &NoCurrentCRLError{Err: err}
 }
+
+// A NoCurrentCRLError reports that revocation lists apply, but that an issuer in an otherwise
+// valid chain has none that is current. Every certificate from that issuer is then rejected.
+type NoCurrentCRLError struct {
+	Err error // names the issuer, and says what is wrong with its list
+}
+
+func (e *NoCurrentCRLError) Error() string { return e.Err.Error() }
+
+func (e *NoCurrentCRLError) Unwrap() error { return e.Err }
 
 func (v *peerVerifier) formatSANMatchers() string {
 	out := make([]string, len(v.sanMatchers))

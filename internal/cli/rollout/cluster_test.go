@@ -176,6 +176,7 @@ func TestStatusOfCluster(t *testing.T) {
 		{name: "certificate", fakeCluster: problem("certificate"), want: "certificate=failed"},
 		{name: "one bad client", fakeCluster: problem("clients_refused"), want: "proxy=warning"},
 		{name: "no client can connect", fakeCluster: fakeCluster{top: `,"problems":[{"kind":"clients_refused","all_clients":true,"look_at":"Restart this pod."}]`}, want: "proxy=failed"},
+		{name: "expired revocation list", fakeCluster: fakeCluster{top: `,"problems":[{"kind":"clients_refused","lacks_revocation_list":true}]`}, want: "proxy=failed"},
 		{name: "replaced root without traffic", fakeCluster: fakeCluster{top: `,"root_replaced":true`}, want: "certificate=warning", text: "the mesh has replaced"},
 		{name: "istiod was away", fakeCluster: problem("istiod_away")},
 		{name: "waypoint fails requests", fakeCluster: fakeCluster{top: traffic("#0", "#0", "tls_name")}, want: "failures=failed", failing: cartHost},

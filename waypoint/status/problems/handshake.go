@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -47,6 +48,7 @@ type HandshakeMonitor struct {
 type handshakeState struct {
 	clientCertRejections handshakeFailures // the waypoint rejected a client
 	proxyCertRejections  handshakeFailures // a client rejected the waypoint
+	revocationListMisses handshakeFailures // the waypoint had no current list for a client's issuer
 	openConns            int               // whose handshakes have succeeded
 	lastOpenedAt         time.Time
 	lastClosedAt         time.Time
@@ -86,10 +88,14 @@ func (h *HandshakeMonitor) RecordClose() {
 func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	var verify *identity.VerifyError
 	var chain *tls.CertificateVerificationError
+	var noList *identity.NoCurrentCRLError
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := &h.state.clientCertRejections
 	switch {
+	case errors.As(err, &noList):
+		// These have their own summary, so that another client's failure does not hide them.
+		f = &h.state.revocationListMisses
 	case errors.As(err, &verify), errors.As(err, &chain):
 	case isCertificateAlert(err):
 		f = &h.state.proxyCertRejections
@@ -110,11 +116,19 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 // isCertificateAlert reports whether err is a TLS alert with which a client rejects
 // the proxy's certificate.
 func isCertificateAlert(err error) bool {
-	_, alert, ok := strings.Cut(err.Error(), "remote error: tls: ")
-	// After Istio is reinstalled, the new root has the name of the old one, so
-	// ztunnel reports a bad signature.
-	const badSignature = "error decrypting message"
-	return ok && (strings.Contains(alert, "certificate") || alert == badSignature)
+	alert := alertOf(err)
+	return strings.Contains(alert, "certificate") || alert == badSignatureAlert
+}
+
+// After Istio is reinstalled, the new root has the name of the old one, so ztunnel
+// reports a bad signature.
+const badSignatureAlert = "error decrypting message"
+
+// alertOf returns the description of the TLS alert that a client has sent, or "" if err is
+// no alert. crypto/tls exports no values for alerts.
+func alertOf(err error) string {
+	_, alert, _ := strings.Cut(err.Error(), "remote error: tls: ")
+	return alert
 }
 
 // Problems implements [CheckFunc].
@@ -122,10 +136,12 @@ func (h *HandshakeMonitor) Problems() []Problem {
 	h.mu.Lock()
 	s := h.state
 	h.mu.Unlock()
-	return append(
+	return slices.Concat(
+		h.problemsOf(&s, &s.revocationListMisses,
+			"the waypoint has no current revocation list for the issuer of clients, so they cannot open new connections"),
 		h.problemsOf(&s, &s.clientCertRejections,
 			"the waypoint rejects the certificates of clients, so they cannot connect"),
-		h.problemsOf(&s, &s.proxyCertRejections, "clients reject the waypoint's certificate")...)
+		h.problemsOf(&s, &s.proxyCertRejections, "clients reject the waypoint's certificate"))
 }
 
 // problemsOf returns the problem for the failures f, which are part of s, if there
@@ -157,6 +173,7 @@ func (h *HandshakeMonitor) problemsOf(s *handshakeState, f *handshakeFailures, r
 	p.AffectedScope = "client " + f.lastClient
 	p.Expires = f.lastAt.Add(handshakeFailureTTL)
 	p.Hint = f.advice() + count
+	_, p.LacksRevocationList = errors.AsType[*identity.NoCurrentCRLError](f.lastErr)
 	// The log has a line for each reason, and an expiry needs its own.
 	if identity.IsExpired(f.lastErr) || f.isExpiredAlert() {
 		p.Reason += " (a certificate has expired)"
@@ -172,16 +189,14 @@ func (h *HandshakeMonitor) problemsOf(s *handshakeState, f *handshakeFailures, r
 
 func (f *handshakeFailures) isRecent() bool { return time.Since(f.lastAt) <= handshakeFailureTTL }
 
-// isExpiredAlert reports whether the last failure is a client's certificate_expired
-// alert, for which crypto/tls exports no value.
-func (f *handshakeFailures) isExpiredAlert() bool {
-	return strings.HasSuffix(f.lastErr.Error(), "remote error: tls: expired certificate")
-}
+// isExpiredAlert reports whether the last failure is a client's certificate_expired alert.
+func (f *handshakeFailures) isExpiredAlert() bool { return alertOf(f.lastErr) == "expired certificate" }
 
 // isAboutRoot reports whether different roots can explain the last failure.
 func (f *handshakeFailures) isAboutRoot() bool {
-	if isCertificateAlert(f.lastErr) {
-		return !f.isExpiredAlert()
+	switch alertOf(f.lastErr) {
+	case "unknown certificate authority", "bad certificate", badSignatureAlert:
+		return true
 	}
 	_, isUnknown := errors.AsType[x509.UnknownAuthorityError](f.lastErr)
 	return isUnknown
@@ -189,14 +204,20 @@ func (f *handshakeFailures) isAboutRoot() bool {
 
 // advice returns what to do about the last failure, as a sentence without its period.
 func (f *handshakeFailures) advice() string {
+	noList, lacksList := errors.AsType[*identity.NoCurrentCRLError](f.lastErr)
 	switch {
+	case lacksList:
+		return "Renew the CA's revocation lists, which are in ca-crl.pem in istiod's Secret cacerts. " +
+			"The waypoint loads them by itself. The last error was: " + noList.Error()
 	case identity.IsExpired(f.lastErr):
 		return "The certificate of the client's ztunnel has expired, as happens after a machine sleeps. " +
 			"Restart the ztunnel on the client's node"
 	case f.isExpiredAlert():
 		return "The client finds that this pod's certificate has expired. " +
 			"If it is not renewed within a minute, check the clocks and restart this pod"
+	case f.isAboutRoot():
+		return "Check that the client's ztunnel and this pod have the same root certificate. " +
+			"Restart this pod if it has the older root, and otherwise restart the ztunnel"
 	}
-	return "Check that the client's ztunnel and this pod have the same root certificate. " +
-		"Restart this pod if it has the older root, and otherwise restart the ztunnel"
+	return "The last error was: " + f.lastErr.Error()
 }

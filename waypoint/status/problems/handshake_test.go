@@ -23,7 +23,10 @@ func TestHandshakeHintNamesWhatToRestart(t *testing.T) {
 		want string
 	}{
 		"client expired":       {validUntil(-time.Hour), "Restart the ztunnel on the client's node"},
-		"client not yet valid": {validUntil(time.Hour), "same root certificate"},
+		"client not yet valid": {validUntil(time.Hour), "not yet valid"},
+		"client revoked":       {&identity.VerifyError{Err: errors.New("certificate 2a was revoked")}, "certificate 2a was revoked"},
+		"waypoint revoked":     {errors.New("remote error: tls: revoked certificate"), "tls: revoked certificate"},
+		"unknown root":         {&identity.VerifyError{Err: x509.UnknownAuthorityError{}}, "same root certificate"},
 		"waypoint expired":     {errors.New("remote error: tls: expired certificate"), "restart this pod"},
 		"another root":         {errors.New("remote error: tls: error decrypting message"), "same root certificate"},
 		"another alert":        {errors.New("remote error: tls: protocol version not supported"), ""},
@@ -38,6 +41,33 @@ func TestHandshakeHintNamesWhatToRestart(t *testing.T) {
 			t.Errorf("%s: hint = %q, want %q in it", name, hint, c.want)
 		}
 	}
+}
+
+func TestMissingRevocationListIsReportedWhileRecent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &HandshakeMonitor{RootReplaced: func() bool { return false }}
+		h.RecordOpen() // Open connections keep working.
+		expired := &identity.NoCurrentCRLError{Err: errors.New("the list is only valid until Monday")}
+		h.RecordFailure(&net.TCPAddr{}, &identity.VerifyError{Err: expired})
+		h.RecordFailure(&net.TCPAddr{}, &identity.VerifyError{Err: x509.UnknownAuthorityError{}})
+
+		all := h.Problems()
+		if len(all) != 2 || !all[0].LacksRevocationList || all[1].LacksRevocationList {
+			t.Fatalf("Problems() = %+v, want one for the list and one for the root", all)
+		}
+		hint := all[0].Hint
+		if !strings.Contains(hint, "Renew") || !strings.Contains(hint, "until Monday") {
+			t.Errorf("hint = %q, want the advice to renew the list, and the error", hint)
+		}
+		if strings.Contains(strings.ToLower(hint), "restart") {
+			t.Errorf("hint = %q, but a restart would cut the open connections", hint)
+		}
+
+		time.Sleep(handshakeFailureTTL + time.Second)
+		if all := h.Problems(); len(all) != 0 {
+			t.Errorf("Problems() = %+v long after the last failure, want none", all)
+		}
+	})
 }
 
 func TestRejectionsAreAnOutageOnlyWithoutWorkingClients(t *testing.T) {
