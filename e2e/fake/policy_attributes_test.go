@@ -166,9 +166,6 @@ func (f *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool 
 	behind := kind == "gateway"
 	if f.addressMatchedBehindGateway == "client" || (behind && f.addressMatchedBehindGateway == "peer") {
 		matches = matches && behind == (f.addressMatchedBehindGateway == "client")
-		if f.isDenyPolicy && !f.usesNegatedField && f.usesMatchingValue && behind {
-			matches = true // a DENY policy matches both addresses
-		}
 	}
 	return (matches != f.usesNegatedField) != f.isDenyPolicy
 }

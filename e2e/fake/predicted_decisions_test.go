@@ -39,7 +39,11 @@ var predictedPolicies = []struct{ allow, deny string }{
 	{allow: `{to: [{operation: {paths: ["/users/{*}", "/public/{*}"]}}]}`},
 	{allow: `{from: [{source: {notRemoteIpBlocks: [203.0.113.0/24, 10.244.1.2]}}]}`},
 	{allow: `{from: [{source: {namespaces: [default]}}]}`, deny: `{from: [{source: {remoteIpBlocks: [198.51.100.0/24, 10.244.1.2]}}]}`},
+	{deny: `{from: [{source: {remoteIpBlocks: [10.0.0.0/8, 198.51.100.0/24]}}]}`},
 }
+
+// publicService is the Service whose policy denies private addresses.
+const publicService = "service-12"
 
 // A predictedRequest is a generated request, and what the proxy did with it.
 type predictedRequest struct {
@@ -117,6 +121,7 @@ func (p *predictionTest) run() {
 	}
 	p.send(m)
 	p.checkSettingsMatter()
+	p.checkForwardedAddresses(m)
 
 	// The pods identify the clients in the log, and show that none is a gateway.
 	testutil.WriteFile(t, filepath.Join(p.dir, "cluster.yaml"), formatManifests(p.cluster.list()))
@@ -177,6 +182,39 @@ func (p *predictionTest) checkSettingsMatter() {
 		})
 		if isSet := p.settings[setting] != ""; passes != isSet {
 			p.Errorf("a request that needs %s passes: %t, want %t", setting, passes, isSet)
+		}
+	}
+}
+
+// checkForwardedAddresses verifies that a gateway is judged by the address that it forwards,
+// and that any other caller gains nothing by sending one.
+func (p *predictionTest) checkForwardedAddresses(m *Mesh) {
+	hasList := p.settings[proxysetting.TrustedGateways] != ""
+	honest := &predictionTest{T: p.T}
+	visitors := 0
+	for _, r := range p.requests {
+		isGateway := hasList && r.from == predictedGateway
+		isVisitor := isGateway && strings.HasPrefix(r.forwardedFor, "203.0.113.7")
+		if r.service == publicService && r.isAllowed != isVisitor {
+			p.Errorf("%s, want %t", r, isVisitor)
+		}
+		if r.service == publicService && isVisitor {
+			visitors++
+		}
+		if !isGateway && r.isAllowed && r.forwardedFor != "" {
+			withoutHeader := *r
+			withoutHeader.forwardedFor = ""
+			honest.requests = append(honest.requests, &withoutHeader)
+		}
+	}
+	if len(honest.requests) == 0 || (hasList && visitors == 0) {
+		p.Fatalf("got %d forged requests and %d of a gateway's visitors, want some", len(honest.requests), visitors)
+	}
+
+	honest.send(m)
+	for _, r := range honest.requests {
+		if !r.isAllowed {
+			p.Errorf("%s, although it allows that request with a forged header", r)
 		}
 	}
 }

@@ -265,6 +265,10 @@ var namedCallerCases = []struct {
 		"action: DENY, rules: [{from: [{source: {notRemoteIpBlocks: " + officeRange + "}}]}]",
 		"rules: [{from: [{source: {principals: [" + controllerIdentity + "]}}]}]",
 	}},
+	{"public", []string{
+		"action: DENY, rules: [{from: [{source: {remoteIpBlocks: [10.0.0.0/8, 198.51.100.0/24]}}]}]",
+		"rules: [{from: [{source: {principals: [" + controllerIdentity + "]}}]}]",
+	}},
 }
 
 // controllerManifests has the controller, and another pod of its namespace.

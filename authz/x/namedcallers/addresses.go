@@ -18,15 +18,15 @@ type addressTest struct {
 }
 
 // addressTests returns the tests of r that only a gateway can pass on behalf of a client.
-// The remoteIpBlocks of a DENY rule is none, because it also matches a gateway's address.
 func addressTests(r *dnf.ExpandedRule) (tests []addressTest) {
 	for _, c := range r.Constraints {
 		if c.Attribute.Kind != dnf.RemoteIP || r.Action() == securityv1beta1.AuthorizationPolicy_AUDIT {
 			continue
 		}
 		isAllow := r.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
-		if isAllow && len(c.Values) > 0 {
-			tests = append(tests, addressTest{field: c.FieldPath, ranges: parseRanges(c.Values)})
+		if len(c.Values) > 0 {
+			ranges := parseRanges(c.Values)
+			tests = append(tests, addressTest{field: c.FieldPath, ranges: ranges, excludes: !isAllow})
 		}
 		if len(c.NotValues) > 0 {
 			ranges := parseRanges(c.NotValues)
@@ -55,6 +55,12 @@ var (
 	otherPodRanges = parseRanges([]string{"100.64.0.0/10", "fc00::/7"})
 )
 
+// MayContainPods reports whether p overlaps a range from which clusters take the addresses
+// of their pods.
+func MayContainPods(p netip.Prefix) bool {
+	return slices.ContainsFunc(usualPodRanges, p.Overlaps) || slices.ContainsFunc(otherPodRanges, p.Overlaps)
+}
+
 // mayExclude reports whether one of a caller's own addresses fails t. If they are not known,
 // it reports whether the address of a pod could.
 func (t addressTest) mayExclude(own []netip.Addr) bool {
@@ -64,9 +70,7 @@ func (t addressTest) mayExclude(own []netip.Addr) bool {
 			return t.covers(netip.PrefixFrom(addr, addr.BitLen())) == t.excludes
 		})
 	case t.excludes:
-		return slices.ContainsFunc(slices.Concat(usualPodRanges, otherPodRanges), func(pods netip.Prefix) bool {
-			return slices.ContainsFunc(t.ranges, pods.Overlaps)
-		})
+		return slices.ContainsFunc(t.ranges, MayContainPods)
 	}
 	return slices.ContainsFunc(usualPodRanges, func(pods netip.Prefix) bool { return !t.covers(pods) })
 }

@@ -31,6 +31,7 @@ func TestUntrusted(t *testing.T) {
 		gateway = "example.org/ns/edge/sa/public"
 		office  = "remoteIpBlocks: [203.0.113.0/24]"
 		others  = "notRemoteIpBlocks: [203.0.113.0/24]"
+		private = "remoteIpBlocks: [10.0.0.0/8]"
 		anyone  = "(unnamed)"
 	)
 	from := func(fields ...string) string { return "{from: [{source: {" + strings.Join(fields, ", ") + "}}]}" }
@@ -49,6 +50,10 @@ func TestUntrusted(t *testing.T) {
 		{"ALLOW " + from(is(nginx), "notRemoteIpBlocks: [10.244.2.0/24]"), "", nginx},
 		{"DENY " + from(is(nginx), others), "", nginx},
 		{"CUSTOM " + from(is(nginx), others), "", nginx},
+		{"DENY " + from(is(nginx), private), "", nginx},
+		{"CUSTOM " + from(is(nginx), private), "", nginx},
+		{"DENY " + from(private) + "\nALLOW " + from(is(nginx)), "", nginx},
+		{"CUSTOM " + from(private) + "\nALLOW " + from(is(nginx)), gateway, nginx},
 		{"DENY " + from(others) + ", " + from("notPrincipals: ["+nginx+"]"), "", nginx},
 		{"DENY " + from("notPrincipals: ["+nginx+"]") + "\nALLOW " + from(office), "", nginx},
 		{"DENY " + from(others) + "\nALLOW " + from(is(nginx)), "", nginx},
@@ -62,6 +67,8 @@ func TestUntrusted(t *testing.T) {
 		// These are gateways.
 		{"ALLOW " + from(is(gateway), office), "", ""},
 		{"ALLOW " + from(is("example.org/ns/a/sa/main-istio", "example.org/ns/a/sa/istio-ingressgateway"), office), "", ""},
+		{"DENY " + from(private) + "\nALLOW " + from(is(gateway)), "", ""},
+		{"DENY " + from(private) + "\nALLOW " + from(is(nginx)), nginx, ""},
 		{"ALLOW " + from("namespaces: [edge, istio-ingress]", office), "", ""},
 		{"DENY " + from("notPrincipals: ["+gateway+", "+nginx+"]") + "\nALLOW " + from(office), "", ""},
 
@@ -73,6 +80,7 @@ func TestUntrusted(t *testing.T) {
 		{"AUDIT " + from(is(nginx), others), "", ""},
 
 		{"ALLOW " + from(office) + ", " + from(is(nginx)), "", anyone},
+		{"CUSTOM " + from(private), "", anyone},
 		{"ALLOW " + from(is(`"*"`), office), "", anyone},
 		{"DENY " + from("notPrincipals: ["+nginx+"]", others) + "\nALLOW " + from(is(nginx)), "", anyone},
 		{"DENY {from: [{source: {" + others + "}}], to: [{operation: {paths: [/admin]}}]}\nALLOW " + from(is(nginx)), "", anyone},

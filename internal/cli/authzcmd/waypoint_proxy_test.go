@@ -326,9 +326,9 @@ func TestDiffTriesNamedValuesOnGowaypoint(t *testing.T) {
 	runCommandCases(t, all)
 }
 
-// TestOnlyGowaypointTestsCallingPod covers a DENY rule for the range of the calling pod. On
-// Envoy, a pod evades remoteIpBlocks with a header, so ipBlocks is not redundant beside it.
-func TestOnlyGowaypointTestsCallingPod(t *testing.T) {
+// TestDenialOfCallingPod covers a DENY rule for the range of the calling pod. A gateway, and on
+// Envoy any pod, evades remoteIpBlocks with a header, so ipBlocks is not redundant beside it.
+func TestDenialOfCallingPod(t *testing.T) {
 	const (
 		forwarded = "{from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]}"
 		direct    = "{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}"
@@ -349,22 +349,25 @@ func TestOnlyGowaypointTestsCallingPod(t *testing.T) {
 		mesh := meshWithWaypoint(waypointWithSetting(gowaypointImage, proxysetting.TrustedGateways, gateways), office)
 		return editedFiles(mesh, one, "")
 	}
-	onlyOffice := denyRuleYAML("p", forwarded+", {from: [{source: {notRemoteIpBlocks: [198.51.100.0/24]}}]}")
+	throughNginx := one + allowRulesYAML("nginx", cartTargetRef, "{from: [{source: {principals: [cluster.local/ns/edge/sa/nginx]}}]}")
 	const fromGateway = "check --for shop/cart --source shop/edge-istio --remote-ip 198.51.100.7"
 
 	runCommandCases(t, []commandCase{
 		{"sidecar", atSidecar, check + " --source-ip 10.0.0.7", exitOK, "ALLOW"},
-		{"unknown proxy", filesFromManifests(one), check + " --source-ip 10.0.0.7", exitError, dependsOnProxy},
-		{"gateway's pod in the range", nil, fromGateway + withGatewayAt("10.0.0.7"), exitDenied, "DENY"},
+		{"application", filesFromManifests(ours, one), check + " --source-ip 10.0.0.7 --not-gateway", exitDenied, "not a known gateway"},
+		{"application on Envoy", filesFromManifests(envoy, one), check + " --source-ip 10.0.0.7 --not-gateway", exitOK, "ALLOW"},
+		{"unknown proxy", filesFromManifests(one), check + " --source-ip 10.0.0.7 --not-gateway", exitError, dependsOnProxy},
+		{"gateway's pod in the range", nil, fromGateway + withGatewayAt("10.0.0.7"), exitOK, "ALLOW"},
 		{"gateway's pod outside the range", nil, fromGateway + withGatewayAt("172.16.0.7"), exitOK, "ALLOW"},
 		{"diff", editedFiles(envoy, both, one), diffOldAndNew, exitDenied, "DENIED -> ALLOWED"},
 		{"diff of an ordinary edit", editedFiles(ours, one, ""), diffOldAndNew, exitDenied, "!on gowaypoint"},
-		{"diff with a listed gateway", listing("cluster.local/ns/edge/sa/nginx"), diffOldAndNew, exitDenied, "ns/edge/sa/nginx"},
-		{"diff with listed gateways", listing("cluster.local/ns/edge/*"), diffOldAndNew, exitDenied, "on gowaypoint"},
+		{"diff with a listed gateway", listing("cluster.local/ns/edge/sa/nginx"), diffOldAndNew, exitOK, plainProof},
 		{"diff without gateways", listing("none"), diffOldAndNew, exitOK, plainProof},
-		{"diff of a switch with a new rule", editedFiles(office, envoy, ours+one), diffOldAndNew, exitDenied, "ALLOWED -> DENIED"},
+		{"diff of a switch with a new rule", editedFiles(office, envoy, ours+one), diffOldAndNew, exitOK, "!ALLOWED -> DENIED"},
 		{"diff of a switch without the rule", editedFiles(office, envoy+one, ours), diffOldAndNew, exitOK, "!DENIED -> ALLOWED"},
-		{"lint on gowaypoint", filesFromManifests(ours, onlyOffice), "lint m.yaml --disable forwarded-address", exitOK, "!redundant"},
+		{"diff on gowaypoint", editedFiles(ours, both, one), diffOldAndNew, exitDenied, "DENIED -> ALLOWED"},
+		{"lint on gowaypoint", filesFromManifests(ours, both), "lint m.yaml --disable forwarded-address", exitOK, "!redundant"},
+		{"lint for an unlisted caller", filesFromManifests(ours, throughNginx), "lint m.yaml", exitDenied, "[untrusted-caller]"},
 		{"lint", filesFromManifests(envoy, both), "lint m.yaml --disable forwarded-address,ip-at-waypoint", exitOK, "!redundant"},
 	})
 }

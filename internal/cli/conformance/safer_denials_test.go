@@ -56,7 +56,7 @@ func TestSaferDenialIsAccepted(t *testing.T) {
 		{grants, bothSettings, "/admin;.css", OutcomeAsExpected},
 		{office, bothSettings, "/", OutcomeMismatch},
 		{noPods, "", "/", OutcomeAsExpected},
-		{noPods, bothSettings, "/", OutcomeAsExpected},
+		{noPods, bothSettings, "/", OutcomeMismatch},
 		{noApp, rewriteOfApp, "/appx", OutcomeAsExpected},
 		{noApp, rewriteOfApp, "/app", OutcomeMismatch},
 		{noApp, "", "/appx", OutcomeMismatch},

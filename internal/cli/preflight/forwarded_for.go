@@ -1,8 +1,10 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -33,7 +35,7 @@ func (d *ConfigDump) forwardedForFindings(
 			filters = append(filters, fields)
 		}
 	})
-	if !slices.ContainsFunc(filters, grantsByRemoteIP) {
+	if !slices.ContainsFunc(filters, func(rbac object) bool { return has(rbac, "remote_ip") }) {
 		return nil
 	}
 	policies, isComplete := recoverPolicies(filters)
@@ -50,7 +52,7 @@ func (d *ConfigDump) forwardedForFindings(
 	// Even one of Istio's gateways must be listed if it runs in another network.
 	hasNetworks := d.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue() != ""
 	knowsEveryCaller := isComplete && !hasUnnamed && !hasNetworks
-	if mesh.Gateways != nil || knowsEveryCaller {
+	if mesh.Gateways != nil || knowsEveryCaller || !slices.ContainsFunc(filters, mayStopPodAddress) {
 		return all
 	}
 	return append(all, IncompatibleSetting{
@@ -63,16 +65,28 @@ func (d *ConfigDump) forwardedForFindings(
 	})
 }
 
-// grantsByRemoteIP reports whether the remote address can allow a request, or exempt it
-// from a rule that denies it or sends it to a provider.
-func grantsByRemoteIP(rbac object) bool {
+// mayStopPodAddress reports whether rbac may deny a request, or send it to a provider, because
+// its remote address is that of a pod.
+func mayStopPodAddress(rbac object) bool {
 	return slices.ContainsFunc(slices.Concat(values(rbac, "rules"), values(rbac, "shadow_rules")), func(v any) bool {
 		rules, _ := v.(object)
 		if action := rules["action"]; action == nil || action == "ALLOW" {
 			return has(rules, "remote_ip")
 		}
-		return rules["action"] == "DENY" && has(values(rules, "not_id"), "remote_ip")
+		if rules["action"] != "DENY" {
+			return false
+		}
+		excludesAddresses := has(values(rules, "not_id"), "remote_ip")
+		return excludesAddresses || slices.ContainsFunc(values(rules, "remote_ip"), mayContainPods)
 	})
+}
+
+// mayContainPods reports whether the CidrRange v may contain the address of a pod.
+func mayContainPods(v any) bool {
+	cidr, _ := v.(object)
+	text := fmt.Sprintf("%v/%v", cidr["address_prefix"], cmp.Or(cidr["prefix_len"], any(0)))
+	prefix, err := netip.ParsePrefix(text)
+	return err != nil || namedcallers.MayContainPods(prefix)
 }
 
 // recoverPolicies returns the AuthorizationPolicies from which istiod generated the given

@@ -16,6 +16,7 @@ import (
 func TestRemoteIPBlocksAskForTrustedGateways(t *testing.T) {
 	const (
 		office    = `{"remote_ip": {"address_prefix": "203.0.113.0", "prefix_len": 24}}`
+		private   = `{"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}`
 		notOffice = `{"not_id": ` + office + `}`
 		listed    = `"PROXY_CONFIG": {"proxyMetadata": {"GOWAYPOINT_TRUSTED_GATEWAYS": "cluster.local/ns/ingress/sa/nginx"}}`
 	)
@@ -26,6 +27,11 @@ func TestRemoteIPBlocksAskForTrustedGateways(t *testing.T) {
 		{"", "rules", "ALLOW", office, true},
 		{"", "rules", "DENY", notOffice, true},
 		{"", "shadow_rules", "DENY", notOffice, true},
+		{"", "rules", "DENY", private, true},
+		{"", "shadow_rules", "DENY", private, true},
+		{"", "rules", "DENY", `{"remote_ip": {"address_prefix": "0.0.0.0"}}`, true},
+		{"", "rules", "LOG", private, false},
+		{listed, "rules", "DENY", private, false},
 		{"", "rules", "DENY", office, false},
 		{"", "rules", "ALLOW", `{"any": true}`, false},
 		{listed, "rules", "ALLOW", office, false},

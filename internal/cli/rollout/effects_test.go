@@ -58,41 +58,6 @@ func TestEffectsOfApply(t *testing.T) {
 	}
 }
 
-// TestMoveKeepsDenialOfCallers moves a Service away from a DENY rule that has no effect on
-// Envoy. On gowaypoint, it denies the gateways in its range.
-func TestMoveKeepsDenialOfCallers(t *testing.T) {
-	deny := func(name, gateway, source string) string {
-		return policyJSON(name, `"action":"DENY","targetRefs":[{"group":"gateway.networking.k8s.io","kind":"Gateway",`+
-			`"name":"`+gateway+`"}],"rules":[{"from":[{"source":{`+source+`}}]}]`)
-	}
-	const strangers = `"notRemoteIpBlocks":["198.51.100.0/24"]`
-
-	for image, wantUnsafe := range map[string]bool{"example.com/gowaypoint:1": true, "docker.io/istio/proxyv2:1.32.3": false} {
-		gateway := func(name string) string {
-			return `{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"` + name +
-				`","namespace":"shop","annotations":{"sidecar.istio.io/proxyImage":"` + image + `"}},` +
-				`"spec":{"gatewayClassName":"istio-waypoint"}}`
-		}
-		sn := shopNamespaceState(t, "old", gateway("old"), gateway("cart-waypoint"),
-			deny("a", "old", strangers), deny("b", "cart-waypoint", strangers),
-			deny("callers", "cart-waypoint", `"remoteIpBlocks":["10.0.0.0/8"]`))
-		steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100})
-		if err != nil {
-			t.Fatal(err)
-		}
-		removesImage := func(s KubectlStep) bool { return strings.Contains(s.ShellCommand(nil), "proxyImage") }
-		sn = stateAfterSteps(t, sn, slices.DeleteFunc(steps, removesImage))
-		if steps, _, err = DeleteSteps(sn, "cart-waypoint"); err != nil {
-			t.Fatal(err)
-		}
-
-		unsafe := sn.Effects(kubectl.DefaultCommand, "cart-waypoint", steps).Unsafe
-		if got := strings.Contains(fmt.Sprint(unsafe), "DENIED -> ALLOWED"); got != wantUnsafe {
-			t.Errorf("%s: unsafe changes = %q, want an opening: %v", image, unsafe, wantUnsafe)
-		}
-	}
-}
-
 func TestBrokenCanaryCanOnlyShrink(t *testing.T) {
 	sn := shopNamespaceState(t, "waypoint", admit("ALLOW", "waypoint"))
 	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10}
