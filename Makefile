@@ -229,18 +229,18 @@ istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 	$(ISTIO) gowaypoint -reports $(REPORTS)
 	cd e2e/gatewayapi && go run ./integration/table -commit "$$(../../.ci/long --commit)" -page reports/istio.md reports
 
-istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
+istio-releases: ## Run the fixtures and the lab with Istio 1.31 (requires root and pip)
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run OnReleases ./fake
-	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 GOWAYPOINT_LAB_ALL_STATES=1 go test -tags $(TAG),lab -count=1 -v -timeout 90m -run TestWaypoint ./lab
+	cd e2e && GOWAYPOINT_LAB_ISTIO=1.31 GOWAYPOINT_LAB_ALL_STATES=1 go test -tags $(TAG),lab -count=1 -v -timeout 90m -run TestWaypoint ./lab
 
-newest-istio: ## Compare policies, the chart and the fixtures with the newest Istio release; option: ISTIO=v1.32.2
+newest-istio: ## Compare policies, the chart and the fixtures with the newest Istio; options: ISTIO=1.31, master or ../istio
 	e2e/newest-istio.sh
 
 client-go: ## Build a program that imports the library beside five versions of client-go
 	cd e2e && go test -tags $(TAG),releases -count=1 -v -timeout 30m ./api/clientgo
 
 # Envoy's failures are published too, so only a missing report is an error.
-record: ## Refresh the stored results of Envoy and older Istio releases (requires root and pip)
+record: ## Refresh the stored results of Envoy and Istio 1.31 (requires root and pip)
 	cd e2e && go test -count=1 -timeout 1h ./policy/istiod -run TestParity -args -record
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -timeout 1h -run TestStoreXDS ./fake
 	rm -f $(REPORTS)/envoy*.yaml $(REPORTS)/istio-envoy.yaml

@@ -23,6 +23,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
+// releases lists the older Istio releases that have a file of requirements in
+// e2e/policy/istiod.
+var releases = []string{"1.31"}
+
 // buildRelease returns the path of an xDS server of the release. The first
 // build takes some minutes.
 func buildRelease(t *testing.T, release string) string {

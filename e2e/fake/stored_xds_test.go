@@ -21,8 +21,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-// releases lists the Istio releases that have a file in e2e/policy/istiod.
-var releases = []string{"1.24", "1.27", "1.31"}
+// storedReleases lists the Istio releases whose xDS is in testdata/releases. That of a
+// release that has ended is fixed test data.
+var storedReleases = []string{"1.24", "1.27", "1.31"}
 
 // A storedXDS holds serialized resources by type URL and name. Unlike JSON, the
 // serialized form keeps fields that the current Envoy API has removed.
@@ -45,7 +46,7 @@ func TestStoredXDSPassesConformance(t *testing.T) {
 		{Name: "mesh.yaml", Data: []byte(testutil.ReadFile(t, "testdata/releases/mesh.yaml"))},
 	}, manifest.Options{Namespace: "default"})
 	testutil.NoError(t, err)
-	for _, release := range releases {
+	for _, release := range storedReleases {
 		var listener listenerv3.Listener
 		wire := readStoredXDS(t, release)[xdsclient.TypeListener]["main_internal"]
 		testutil.NoError(t, proto.Unmarshal(wire, &listener))
@@ -68,9 +69,9 @@ func TestStoredXDSPassesConformance(t *testing.T) {
 
 // TestStoredXDSIsSupported compiles the xDS that each release generates from
 // testdata/releases/mesh.yaml. It needs no build of a release, so it runs in CI.
-// "make record" stores the xDS again.
+// "make record" stores the xDS of a supported release again.
 func TestStoredXDSIsSupported(t *testing.T) {
-	for _, release := range releases {
+	for _, release := range storedReleases {
 		t.Run(release, func(t *testing.T) {
 			stored := readStoredXDS(t, release)
 			var resources config.Resources

@@ -3,7 +3,7 @@
 #
 #   lab/build-release.sh RELEASE
 #
-# RELEASE is a version such as 1.27. Its file in ../policy/istiod must cover
+# RELEASE is a version such as 1.31. Its file in ../policy/istiod must cover
 # pilot-discovery. The last line printed is the folder that has everything.
 set -euo pipefail
 declare -r release=$1

@@ -47,7 +47,7 @@
 //
 // # Using an Istio release
 //
-// With GOWAYPOINT_LAB_ISTIO=1.27, the lab builds that release's istiod, installs
+// With GOWAYPOINT_LAB_ISTIO=1.31, the lab builds that release's istiod, installs
 // it with a revision in the namespace mesh-system, and runs the core steps.
 //
 // # Running mesh-unaware programs

@@ -30,7 +30,7 @@ const (
 const envWaypointBinary = "GOWAYPOINT_LAB_WAYPOINT"
 
 // envRelease names the environment variable that selects an Istio release, such
-// as 1.27, instead of the one in go.mod.
+// as 1.31, instead of the one in go.mod.
 const envRelease = "GOWAYPOINT_LAB_ISTIO"
 
 // envArtifactsDir names the environment variable that holds the directory to

@@ -3,7 +3,7 @@
 #
 #   policy/istiod/build.sh RELEASE PACKAGE OUTPUT
 #
-# RELEASE is a version such as 1.27 that has a file istio-RELEASE.mod. PACKAGE is
+# RELEASE is a version such as 1.31 that has a file istio-RELEASE.mod. PACKAGE is
 # an import path, or a path relative to e2e. Go's build cache makes a second
 # build fast.
 set -euo pipefail
@@ -16,21 +16,11 @@ cd "$(dirname "$0")/../.."
 export GOWORK=off HTTP_PROXY=
 [ -n "${GOFLAGS:-}" ] || eval "$(make -s -C .. env)"
 
-declare -a flags=("-modfile=policy/istiod/istio-$release.mod" "-tags=grpcnotrace,istio${release/./}")
-declare -a unoptimized=(istio.io)
-# A release that has its own dependencies cannot reuse what the other tests have
-# compiled, so compile the largest ones without optimization too.
-if ! grep -qxF "$(grep 'k8s.io/api v' go.mod)" "policy/istiod/istio-$release.mod"; then
-	unoptimized+=(k8s.io sigs.k8s.io github.com/envoyproxy github.com/cncf github.com/google go.opentelemetry.io)
-fi
-for path in "${unoptimized[@]}"; do
-	flags+=("-gcflags=$path/...=-dwarf=false -N -l")
-done
+declare -a flags=("-modfile=policy/istiod/istio-$release.mod" -tags=grpcnotrace)
+flags+=("-gcflags=istio.io/...=-dwarf=false -N -l")
 
 # Without this, istiod reports its version as "unknown". The patch number matters,
-# because the commands choose their translation by it. A commit without a tag is
-# that of the release's first version.
+# because the commands choose their translation by it.
 version=$(go list -m "${flags[0]}" -f '{{.Version}}' istio.io/istio)
-[[ $version == "v$release."* ]] || version=$release.0
 go build -mod=readonly "${flags[@]}" -ldflags="-s -w -X istio.io/istio/pkg/version.buildVersion=${version#v}" \
 	-o "$output" "$package"

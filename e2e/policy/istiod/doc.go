@@ -3,24 +3,27 @@
 // supports.
 //
 // Package builder calls istiod's code. The release in e2e's go.mod runs in this
-// process. Older releases cannot be linked into the same binary and no longer
-// change, so their responses are recorded in testdata/answers. Run "make
-// record" to record them again; it builds the same builder/cmd source with the
-// requirements in istio-<release>.mod. A new recording is needed when the
-// corpus or a release's commit changes, and the tests report that.
+// process. Older releases cannot be linked into the same binary, so their
+// responses are recorded in testdata/answers.
+//
+// An older release that Istio still supports has its requirements in
+// istio-<release>.mod. "make record" builds builder/cmd with them, and records its
+// responses again. That is needed when the corpus or the pin changes, and the tests
+// report it. The recording of a release that has ended is fixed test data, and the
+// tests replay the cases that it holds.
 //
 // testdata/corpus holds the policies, in one file per topic. Each policy is
 // compared by itself, in several meshes and for both HTTP and TCP chains.
 // Thousands of combinations of policies are then compared too.
 //
 // build.sh builds any command against a release. The fixtures of e2e/fake use it
-// for package xdsserver, and the lab uses it for pilot-discovery 1.27.
+// for package xdsserver, and the lab uses it for pilot-discovery.
 //
 // To move a release to another version of Istio, or to add a release, run only
 // these commands in e2e:
 //
-//	go get -modfile=policy/istiod/istio-1.27.mod istio.io/istio@VERSION
-//	go list -modfile=policy/istiod/istio-1.27.mod -mod=mod -tags istio127 -deps \
+//	go get -modfile=policy/istiod/istio-1.31.mod istio.io/istio@VERSION
+//	go list -modfile=policy/istiod/istio-1.31.mod -mod=mod -deps \
 //		./policy/istiod/builder/cmd ./policy/istiod/xdsserver/cmd istio.io/istio/pilot/cmd/pilot-discovery
 //
 // Do not run go mod tidy, which would also consider the rest of e2e. The

@@ -16,8 +16,8 @@ import (
 )
 
 // A ResponseRecording holds the saved output of an older istiod release for the
-// test cases. The code of such a release no longer changes, so it needs to run
-// only when the test cases change.
+// test cases. Such a release needs to run only when the test cases or its pin
+// change.
 type ResponseRecording struct {
 	// Istio is the version of istio.io/istio that produced the responses.
 	Istio     string
@@ -65,6 +65,10 @@ func (rel Release) LoadRecording() (*ResponseRecording, error) {
 	if err := json.NewDecoder(plain).Decode(r); err != nil {
 		return nil, fmt.Errorf("%s: %w", file.Name(), err)
 	}
+	if rel.hasEnded {
+		return r, nil
+	}
+
 	want, err := rel.pinnedVersion()
 	if err == nil && r.Istio != want {
 		err = fmt.Errorf("%s was recorded with Istio %s, but %s requires %s: %w", file.Name(), r.Istio, rel.modfile, want,

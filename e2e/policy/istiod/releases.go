@@ -17,18 +17,23 @@ import (
 // authz/istio.
 type Release struct {
 	Name string
-	// Version selects the release's behavior in authz/istio.
+	// Version selects the release's behavior in authz/istio. If there is a
+	// modfile, the patch release that it requires takes precedence.
 	Version istio.Version
 	// modfile is the file with the release's module requirements. It is empty
-	// for the release that is linked into this binary.
+	// for the release that is linked into this binary, and for an ended one.
 	modfile string
+	// hasEnded is true if Istio no longer supports the release. It is never
+	// built, so only the cases in its recording are compared.
+	hasEnded bool
 }
 
 // Releases lists the Istio releases that are compared.
 var Releases = []Release{
 	{Name: "master", Version: istio.Newest}, // the release in go.mod
-	{Name: "1.27", Version: istio.V127, modfile: "istio-1.27.mod"},
-	{Name: "1.24", Version: istio.V124, modfile: "istio-1.24.mod"},
+	{Name: "1.31", modfile: "istio-1.31.mod"},
+	{Name: "1.27", Version: istio.V127, hasEnded: true},
+	{Name: "1.24", Version: istio.V124, hasEnded: true},
 }
 
 // RunIstiod evaluates requests in one batch with the rel's istiod code. For an

@@ -24,6 +24,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	meshconfig "istio.io/api/mesh/v1alpha1"
 	"istio.io/istio/pilot/pkg/config/kube/crd"
+	"istio.io/istio/pilot/pkg/config/memory"
+	"istio.io/istio/pilot/pkg/features"
 	"istio.io/istio/pilot/pkg/model"
 	"istio.io/istio/pilot/pkg/networking"
 	"istio.io/istio/pilot/pkg/networking/plugin/authn"
@@ -149,9 +151,11 @@ func buildChain(
 			out = Chain{Panic: fmt.Sprint(died)}
 		}
 	}()
-	multipleProviders(c.MultipleProviders)
-	store, stop := newStore()
-	defer stop()
+	features.EnableMultipleCustomAuthzProviders = c.MultipleProviders
+	store := memory.NewController(collections.Pilot, true) // without validation
+	done := make(chan struct{})
+	defer close(done)
+	go store.Run(done)
 	for _, o := range objects {
 		if _, err := store.Create(o); err != nil {
 			return Chain{}, err
@@ -258,7 +262,7 @@ func marshalFilter(name string, config *anypb.Any) Filter {
 
 // staticMeshWatcher is a mesh watcher whose MeshConfig never changes.
 type staticMeshWatcher struct {
-	watcher
+	model.Watcher
 	mesh *meshconfig.MeshConfig
 }
 

@@ -24,8 +24,8 @@ type Case struct {
 	// defaults and is not validated.
 	Mesh string
 	// MultipleProviders is the feature flag
-	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS. Older releases do not have
-	// it.
+	// PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS. Releases before 1.30 do
+	// not have it.
 	MultipleProviders bool
 	// Gateway identifies the waypoint.
 	Gateway Gateway

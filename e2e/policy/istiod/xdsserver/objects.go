@@ -50,7 +50,7 @@ func (s *Server) update(o *unstructured.Unstructured, present bool) error {
 	if err := s.updateCluster(o, present); err != nil {
 		return err
 	}
-	if isIstio(o) || (gatewayAPIInStore && isGatewayAPI(o)) {
+	if isIstio(o) {
 		return s.updateStore(o, present)
 	}
 	return nil

@@ -133,13 +133,6 @@ func (s *Server) start(meshYAML string, objects []*unstructured.Unstructured) er
 				map[string]string{"gateway.networking.k8s.io/bundle-version": "v1.6.0"})
 		}
 	}
-	for _, o := range objects {
-		if gatewayAPIInStore && isGatewayAPI(o) {
-			if err := s.updateStore(o, true); err != nil {
-				return err
-			}
-		}
-	}
 	return nil
 }
 

@@ -1,5 +1,0 @@
-//go:build !istio124
-
-package xdsserver
-
-const gatewayAPIInStore = false
