@@ -11,8 +11,8 @@ import (
 // release.
 //
 // Differences between releases were found by reading the source code of 1.24.0
-// through 1.32.4. For V124, V127 and the newest release, tests compare the output
-// for each policy with the output of istiod's own code.
+// through 1.32.4. For V124, V127, 1.31.6 and the newest release, tests compare the
+// output for each policy with the output of istiod's own code.
 type Version uint16
 
 // These constants name the newest known release, 1.32.4, and the first releases

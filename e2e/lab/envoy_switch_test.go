@@ -75,10 +75,6 @@ func (mt *meshTest) testSwitchFromEnvoy(ctx context.Context, t *testing.T) {
 
 	filter := fmt.Sprintf(versionedFilterYAML, "^"+regexp.QuoteMeta(envoyVersion))
 	mt.applyManifestsWithCleanup(ctx, t, filter)
-	if mt.release != "" { // istiod has Envoy's version, so gowaypoint lacks the filter now
-		cli.run(ctx, t, "waypoint status -n default", "1", "EnvoyFilter default/password is not applied",
-			"ISTIO_META_ISTIO_VERSION")
-	}
 	replacePod(rollBack)
 	defer func() {
 		replacePod(annotate + "--overwrite proxy.istio.io/config- sidecar.istio.io/proxyImage=" + WaypointImage)

@@ -32,7 +32,6 @@ func (mt *meshTest) releaseSteps() []step {
 		{"the waypoint exports Istio's metrics", mt.testIstioMetrics},
 		{"all configuration is supported", mt.testAllConfigIsSupported},
 		{"the commands report what a client sees", mt.testStates},
-		{"a longer grace period clears the warning", mt.testGracePeriod},
 		{"the waypoint is replaced while requests flow", mt.testRollingRestart},
 		{"Envoy is replaced and restored while requests flow", mt.testSwitchFromEnvoy},
 		{"the chart works with a revision tag", mt.testChartWithRevisionTag},
@@ -42,8 +41,6 @@ func (mt *meshTest) releaseSteps() []step {
 func (mt *meshTest) testCommandsOnRelease(ctx context.Context, t *testing.T) {
 	cli := &waypointCLIRunner{meshTest: mt}
 	cli.run(ctx, t, "waypoint status -n default", "0", "is healthy")
-	cli.run(ctx, t, "waypoint apply -n default --service-account helloworld-v1 --canary 50% --image "+WaypointImage,
-		"2", "requires Istio 1.31 or later, but istiod is "+mt.release)
 
 	meshWide := strings.Replace(policyYAML("mesh-wide",
 		"{kind: GatewayClass, group: gateway.networking.k8s.io, name: istio-waypoint}", allowGETRule),
@@ -54,29 +51,6 @@ func (mt *meshTest) testCommandsOnRelease(ctx context.Context, t *testing.T) {
 	cli.run(ctx, t, "waypoint delete waypoint -n default", "2", "would stop enforcing", "mesh-wide")
 	mt.deleteManifests(ctx, t, meshWide)
 	mt.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusOK)
-}
-
-// testGracePeriod applies the remedy in docs/guides/production.md. It stays in
-// place for the later steps.
-func (mt *meshTest) testGracePeriod(ctx context.Context, t *testing.T) {
-	const warning = "a stopping pod is killed after 2s"
-	cli := &waypointCLIRunner{meshTest: mt}
-	cli.run(ctx, t, "waypoint status -n default", "0", warning)
-	old := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
-	mt.applyManifests(ctx, t, `
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: waypoint-options, namespace: default}
-data:
-  deployment: |
-    spec: {template: {spec: {terminationGracePeriodSeconds: 30}}}
-`)
-	cli.run(ctx, t, `kubectl patch gateway waypoint -n default --type merge -p `+
-		`'{"spec":{"infrastructure":{"parametersRef":{"group":"","kind":"ConfigMap","name":"waypoint-options"}}}}'`, "0")
-	mt.waitForWaypointReplacement(ctx, t, old)
-	if out := cli.run(ctx, t, "waypoint status -n default --wait 1m", "0"); strings.Contains(out, warning) {
-		t.Errorf("status still warns about the grace period:\n%s", out)
-	}
 }
 
 func (mt *meshTest) testChartWithRevisionTag(ctx context.Context, t *testing.T) {

@@ -123,7 +123,6 @@ type meshState struct {
 	command       string // defaults to status
 	exit          int
 	output        string
-	canary        bool // needs Istio 1.31; see testCommandsOnRelease
 	headless      bool // the client calls a pod's address
 	outsideMesh   bool // so does a client without ztunnel, after kube-proxy
 }
@@ -217,14 +216,12 @@ var statusStates = []meshState{
 	},
 	{
 		name:   "canary with a policy for each waypoint",
-		canary: true,
 		before: enforced,
 		output: "decide alike",
 		setup:  `policy read "$(on Gateway waypoint), $GET"; policy copy "$(on Gateway second), $GET"; canary 50`,
 	},
 	{
 		name:    "canary",
-		canary:  true,
 		setup:   "read_only; move canary 50% --name second --verify 0",
 		before:  enforced,
 		command: "waypoint status -n states second",
@@ -342,7 +339,6 @@ var statusStates = []meshState{
 	},
 	{
 		name:   "canary without the policy",
-		canary: true,
 		before: unenforced,
 		exit:   1,
 		output: "decide differently",
@@ -350,7 +346,6 @@ var statusStates = []meshState{
 	},
 	{
 		name:    "policy only on the canary",
-		canary:  true,
 		before:  unenforced,
 		exit:    1,
 		output:  "decide differently",
@@ -487,7 +482,6 @@ var commandStates = []meshState{
 	},
 	{
 		name:    "move that restores a policy",
-		canary:  true,
 		before:  unenforced,
 		after:   enforced,
 		output:  `"intended"`,
@@ -567,9 +561,6 @@ func (mt *meshTest) testStates(ctx context.Context, t *testing.T) {
 		kubectl wait -n ${d%/*} --for=create deployment/${d#*/}; kubectl rollout status -n ${d%/*} deployment/${d#*/}; done`)
 	shell(t, "share $ALL")
 	for _, state := range slices.Concat(statusStates, commandStates) {
-		if state.canary && mt.release != "" {
-			continue
-		}
 		t.Run(state.name, func(t *testing.T) {
 			defer shell(t, state.undo)
 			shell(t, "reset; "+state.setup)

@@ -9,9 +9,7 @@
 // in the request, and there is no API server and no proxy.
 //
 // This package and its command (builder/cmd) must compile with every Istio
-// release that the comparison covers; see ../releases.go. Shared code uses only
-// the APIs that are the same in all of them. The rest is in files with build
-// constraints.
+// release that the comparison builds; see ../releases.go.
 package builder
 
 import (
