@@ -290,7 +290,7 @@ func TestMaxConnectionsSettingPrecedence(t *testing.T) {
 
 // loadWithEnv loads the settings of a minimal waypoint with one additional
 // environment variable.
-func loadWithEnv(t *testing.T, env string) *Bootstrap {
+func loadWithEnv(t *testing.T, env ...string) *Bootstrap {
 	t.Helper()
 	b, err := Load(Options{
 		RootDir: t.TempDir(),
@@ -299,10 +299,10 @@ func loadWithEnv(t *testing.T, env string) *Bootstrap {
 		InterfaceAddrs: func() ([]net.Addr, error) {
 			return []net.Addr{&net.IPNet{IP: net.IPv4(10, 0, 0, 1), Mask: net.CIDRMask(8, 32)}}, nil
 		},
-		Env: []string{
-			env, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w", "INSTANCE_IP=10.0.0.1",
+		Env: slices.Concat(env, []string{
+			"POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w", "INSTANCE_IP=10.0.0.1",
 			"WAYPOINT_ALLOW_NO_GATEWAY_NAME=true",
-		},
+		}),
 	})
 	testutil.NoError(t, err)
 	return b

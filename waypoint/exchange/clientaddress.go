@@ -76,3 +76,14 @@ func (e *exchange) appendPeerToXFF() {
 	}
 	e.fwd.req.Fields.Set(header.XForwardedFor, list+peer.String())
 }
+
+// isForwarded reports whether the caller has named another client, even if that claim is
+// untrusted or is no valid address.
+func (e *exchange) isForwarded() bool {
+	if client, _ := e.x.ForwardedClient(); client.IsValid() {
+		return true
+	}
+	list, hasHeader := e.fwd.req.Fields.Joined("x-forwarded-for")
+	isOwnEntry := list == e.x.Conn.RemoteAddr.Addr().Unmap().String() // see appendPeerToXFF
+	return hasHeader && !isOwnEntry
+}
