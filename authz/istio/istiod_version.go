@@ -54,9 +54,9 @@ func DistinctVersions() []Version {
 // ParseVersion parses an Istio version such as "1.27.3", "v1.27" or
 // "1.29.1-distroless". The empty string yields [Newest]. Without a patch number,
 // the newest known minor version means its newest known release, like the default,
-// and an earlier one means its first release. A release after the newest known one
-// is treated as that one; use [EffectiveVersion] to detect that case. A version
-// before 1.24 is an error.
+// and an earlier one means its first release. Use [NamesPatch] to learn whether other
+// patch releases are possible too. A release after the newest known one is treated as
+// that one; use [EffectiveVersion] to detect that case. A version before 1.24 is an error.
 func ParseVersion(s string) (Version, error) {
 	v, hasPatch, err := parseVersion(s)
 	if !hasPatch && v.minor() == newestKnownVersion.minor() {
@@ -71,9 +71,19 @@ func parseVersion(s string) (v Version, hasPatch bool, err error) {
 	if s == "" {
 		return Newest, false, nil
 	}
+	v, hasPatch, err = parseNumbers(s)
+	if err == nil && v < oldestSupportedVersion {
+		return 0, false, fmt.Errorf("unsupported Istio version %q: must be 1.24 or later", s)
+	}
+	return v, hasPatch, err
+}
+
+// parseNumbers is like parseVersion, but also returns releases that are too old, and
+// rejects the empty string.
+func parseNumbers(s string) (v Version, hasPatch bool, err error) {
 	number, _, _ := strings.Cut(strings.TrimPrefix(s, "v"), "-")
 	parts := strings.Split(number, ".")
-	bad := fmt.Errorf("invalid Istio version %q: expected a version such as 1.27.3", s)
+	bad := fmt.Errorf("invalid Istio version %q: expected 1.MINOR.PATCH or 1.MINOR", s)
 	if len(parts) < 2 || len(parts) > 3 {
 		return 0, false, bad
 	}
@@ -86,11 +96,15 @@ func parseVersion(s string) (v Version, hasPatch bool, err error) {
 	if n[0] != 1 {
 		return 0, false, bad
 	}
-	v = Version(min(n[1], 255)<<8 | min(n[2], 255))
-	if v < oldestSupportedVersion {
-		return 0, false, fmt.Errorf("unsupported Istio version %q: must be 1.24 or later", s)
-	}
-	return v, len(parts) == 3, nil
+	return Version(min(n[1], 255)<<8 | min(n[2], 255)), len(parts) == 3, nil
+}
+
+// MinorVersion returns the second number of the Istio version s, such as 31 for
+// "1.31.4". Unlike [ParseVersion], it takes a release that is too old or too new as it
+// is. It returns false if s is empty or invalid.
+func MinorVersion(s string) (minor int, ok bool) {
+	v, _, err := parseNumbers(s)
+	return int(v.minor()), err == nil
 }
 
 // EffectiveVersion reports whether the Istio version s is newer than the newest
@@ -177,7 +191,7 @@ func (v Version) validatesPathTemplatesStrictly() bool {
 // names when it inserts them into a regular expression (CVE-2026-39350).
 // Namespaces and principals were fixed later; see escapesIdentitiesInRegex.
 func (v Version) escapesServiceAccounts() bool {
-	return v.hasChange(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
+	return v.hasChange(serviceAccountEscaping.releases()...)
 }
 
 // These constants list the first releases that escape names in regular
@@ -188,7 +202,7 @@ const (
 )
 
 func (v Version) escapesIdentitiesInRegex() bool {
-	return v.hasChange(newVersion(28, 7), newVersion(29, 3))
+	return v.hasChange(identityEscaping.releases()...)
 }
 
 // groupsByProvider reports whether release v groups CUSTOM policies by
@@ -220,21 +234,21 @@ func (v Version) hasUnforgeableFallbackJWKS() bool {
 // case-insensitively, so that "post" equals POST (GHSA-w44g-8m76-8gc5).
 // HTTP/1.1 rejects such a method, but HTTP/2 accepts it.
 func (v Version) ignoresMethodCase() bool {
-	return v.hasChange(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
+	return v.hasChange(methodCase.releases()...)
 }
 
 // ignoresHostCase reports whether release v matches conditions on
 // request.headers[host] and request.headers[:authority] case-insensitively,
 // like the hosts field (GHSA-7m6f-j3gp-2r53).
 func (v Version) ignoresHostCase() bool {
-	return v.hasChange(newVersion(30, 8), newVersion(31, 4))
+	return v.hasChange(hostCase.releases()...)
 }
 
 // readsPeerIP reports whether release v matches ipBlocks and source.ip against
 // the client of the tunnel (GHSA-9gqj-583v-mpqp). In earlier releases, an Envoy
 // waypoint compared them with one of its internal addresses.
 func (v Version) readsPeerIP() bool {
-	return v.hasChange(newVersion(30, 8), newVersion(31, 4))
+	return v.hasChange(peerIP.releases()...)
 }
 
 // invertsPeerIP reports whether release v uses invert_match to test the client of
@@ -247,5 +261,5 @@ func (v Version) invertsPeerIP() bool {
 // annotation on policies for ztunnel. Releases before 1.25.2 ignore the
 // annotation, so ztunnel enforces dry-run policies.
 func (v Version) omitsZtunnelDryRun() bool {
-	return v.hasChange(newVersion(25, 2))
+	return v.hasChange(ztunnelDryRun.releases()...)
 }

@@ -33,6 +33,14 @@ func TestParseVersion(t *testing.T) {
 	}
 }
 
+func TestMinorVersion(t *testing.T) {
+	for s, want := range map[string]int{"1.23.9": 23, "1.30": 30, "v1.31.4-distroless": 31, "1.40.2": 40, "": 0, "latest": 0} {
+		if got, ok := MinorVersion(s); got != want || ok != (want != 0) {
+			t.Errorf("MinorVersion(%q) = %d, %t, want %d", s, got, ok, want)
+		}
+	}
+}
+
 func TestNamesPatch(t *testing.T) {
 	for s, want := range map[string]bool{
 		"": false, "1.31": false, "1.32": false, "latest": false,

@@ -3,6 +3,7 @@ package istio
 import (
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz/internal/peeraddress"
 )
@@ -16,12 +17,32 @@ import (
 // the proxy itself. Older istiod releases test that peer nevertheless, and
 // withSourceIPConverter does the same for them.
 func (t *ruleTranslator) withSourceIPConverter(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
-	if t.target.Version.readsPeerIP() {
+	switch {
+	case t.target.Version.readsPeerIP():
 		f.buildFieldMatchers = t.buildHBONEClientIPMatchers
-	} else {
+	case t.target.HasInternalPeer:
+		f.buildValueMatcher = internalPeerPrincipal
+	default:
 		f.buildValueMatcher = directRemoteIPPrincipal
 	}
 	return f
+}
+
+// internalPeerKey stands for the peer's IP address at a target with HasInternalPeer. No
+// request has this key in its filter state, so explanations show it as absent.
+const internalPeerKey = "source.ip"
+
+// internalPeerPrincipal is like directRemoteIPPrincipal, but matches no request, because an
+// internal address is in no range.
+func internalPeerPrincipal(v string) (*rbacv3.Principal, error) {
+	if _, err := parseCIDR(v); err != nil {
+		return nil, err
+	}
+	state := &matcherv3.FilterStateMatcher{
+		Key:     internalPeerKey,
+		Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: exactMatcher(v)},
+	}
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: state}}, nil
 }
 
 func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {

@@ -58,15 +58,16 @@ func (v Version) AppliesEmptySelectorAtZtunnel() bool { return v.has(appliesEmpt
 // ChangeOfEmptySelector returns the change in [Version.AppliesEmptySelectorAtZtunnel] among
 // the patch releases of v's minor version. It returns false if they all agree.
 func (v Version) ChangeOfEmptySelector() (PatchChange, bool) {
-	since, other, ok := v.across(appliesEmptySelector)
+	since, other, ok := v.across(appliesEmptySelector.releases())
 	return PatchChange{Subject: "the empty selector", Since: since, Other: other}, ok
 }
 
-// across returns the patch release of v's minor version that brought c, and the nearest
-// release on the other side of c from v. It returns false if all of them agree about c.
-func (v Version) across(c ztunnelChange) (since, other Version, ok bool) {
+// across returns the patch release of v's minor version that brought a change, and the
+// nearest release on the other side of it from v. firstReleases has the first release of
+// each minor version with that change. across returns false if v's patches all agree.
+func (v Version) across(firstReleases []Version) (since, other Version, ok bool) {
 	v = v.orNewest()
-	for _, since := range c.releases() {
+	for _, since := range firstReleases {
 		switch {
 		case since.minor() != v.minor():
 		case v < since:
@@ -83,14 +84,14 @@ func (v Version) across(c ztunnelChange) (since, other Version, ok bool) {
 func (v Version) PatchesAtZtunnel() []Version {
 	all := []Version{v.orNewest()}
 	for c := range widensHTTPDenials + 1 {
-		if _, other, ok := v.across(c); ok && !slices.Contains(all, other) {
+		if _, other, ok := v.across(c.releases()); ok && !slices.Contains(all, other) {
 			all = append(all, other)
 		}
 	}
 	return all
 }
 
-// A PatchChange says that ztunnel enforces a policy differently in two patch releases.
+// A PatchChange says that a policy is enforced differently in two patch releases.
 type PatchChange struct {
 	// Subject names the part of the policy, such as "the empty selector".
 	Subject string
@@ -98,6 +99,9 @@ type PatchChange struct {
 	Since Version
 	// Other is a release that differs from the given one. It is Since or its predecessor.
 	Other Version
+	// NeedsLowercaseMethod is true if the change affects only the requests whose method
+	// has a lowercase letter.
+	NeedsLowercaseMethod bool
 }
 
 // ChangesAtZtunnel returns the ways in which ztunnel enforces p differently in other patch
@@ -108,7 +112,7 @@ func (v Version) ChangesAtZtunnel(p *Policy, trustDomains []string) (changes []P
 		return nil
 	}
 	add := func(c ztunnelChange, subject string) {
-		if since, other, ok := v.across(c); ok {
+		if since, other, ok := v.across(c.releases()); ok {
 			changes = append(changes, PatchChange{Subject: subject, Since: since, Other: other})
 		}
 	}
@@ -153,5 +157,7 @@ func sortedSet(list []string) []string { return slices.Compact(slices.Sorted(sli
 func hasHTTPOnlyEntry(r *securityv1beta1.Rule) bool {
 	before := Target{Version: newVersion(32, 1)}
 	after := Target{Version: newVersion(32, 2)}
-	return !proto.Equal(before.convertForZtunnel(r, false).rule, after.convertForZtunnel(r, false).rule)
+	converted := before.convertForZtunnel(r, false)
+	losesFields := len(converted.l7Fields)+len(converted.droppedFields) > 0
+	return losesFields && !proto.Equal(converted.rule, after.convertForZtunnel(r, false).rule)
 }
