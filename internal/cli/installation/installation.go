@@ -16,6 +16,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 )
@@ -287,7 +288,6 @@ func (i *Istio) readMesh(ctx context.Context, k kubectl.Command) error {
 
 // OlderThan reports whether istiod is known to be older than release 1.minor.
 func (i *Istio) OlderThan(minor int) bool {
-	var n int
-	_, err := fmt.Sscanf(i.Version, "1.%d", &n)
-	return err == nil && n < minor
+	own, isKnown := istio.MinorVersion(i.Version)
+	return isKnown && own < minor
 }
