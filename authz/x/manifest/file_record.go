@@ -130,6 +130,11 @@ func (p *deploymentPlanner) reportLeftOut(f *foundFile, text []byte) {
 		skipped.Impact = ImpactEnforcingProxies
 		skipped.mayDefine = guessObjects(text)
 	}
+	if isRelevant && !hasPolicies && skipped.Impact == ImpactNone {
+		if parsed := parseSource(SourceFile{Data: text}); len(parsed.errors) == 0 && len(parsed.documents) == 1 {
+			evidence = p.meshFiles.narrowToValues(evidence, f.name, parsed.documents[0].documentNode)
+		}
+	}
 	if !f.hidden {
 		p.ignore(f.name, "file", reason)
 	}
