@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"encoding/json/v2"
 	"regexp"
 	"strings"
 
@@ -17,6 +18,8 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
+	"github.com/gowaypoint/gowaypoint/internal/plural"
 	"github.com/gowaypoint/gowaypoint/internal/redact"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callerlimit"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm"
@@ -156,10 +159,43 @@ var signingKeyPattern = regexp.MustCompile(`\b[kd]["']?\s*:|PRIVATE KEY`)
 // hideSigningKeys hides a key set with which a reader could sign tokens. Public
 // keys stay, so that conformance can compare them.
 func (r *unmarkedRedactor) hideSigningKeys(keys *corev3.DataSource) {
-	if signingKeyPattern.MatchString(keys.GetInlineString() + string(keys.GetInlineBytes())) {
-		keys.Specifier = &corev3.DataSource_InlineString{InlineString: redactedText}
-		r.changed = true
+	jwks := keys.GetInlineString() + string(keys.GetInlineBytes())
+	if !signingKeyPattern.MatchString(jwks) {
+		return
 	}
+	// The number shows a key that was never revoked. Unlike a digest, it confirms no guess.
+	shown := redactedText
+	if n := countKeys(jwks); n > 0 {
+		shown += " " + plural.Count(n, "key", "keys")
+	}
+	keys.Specifier = &corev3.DataSource_InlineString{InlineString: shown}
+	r.changed = true
+}
+
+// countKeys returns the number of keys in a JSON Web Key Set, or 0 if it is malformed.
+// Entries with the same secret count once, so that a repeated one cannot hide another.
+func countKeys(jwks string) int {
+	var set struct {
+		Keys []struct {
+			Type   string `json:"kty"`
+			Secret string `json:"k"`
+		} `json:"keys"`
+	}
+	if json.Unmarshal([]byte(jwks), &set) != nil {
+		return 0
+	}
+
+	others := 0
+	secrets := map[string]bool{}
+	for _, key := range set.Keys {
+		secret, isValid := jwtrule.DecodeSegment(key.Secret)
+		if key.Type == "oct" && isValid {
+			secrets[string(secret)] = true
+		} else {
+			others++
+		}
+	}
+	return len(secrets) + others
 }
 
 func (r *unmarkedRedactor) hidePluginSettings(m *wasmv3.PluginConfig) {

@@ -21,8 +21,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// gowaypoint's dump hides a key set with which its reader could sign tokens. Such keys cannot
-// be compared, so their port is not checked until the proxy accepts a token for each of them.
+// gowaypoint's dump hides a key set with which its reader could sign tokens, and shows only
+// the number of keys. If that is the intended one, the port is still not checked until the
+// proxy accepts a token for each intended key. The proxy can then have no other.
 
 // A hiddenKeySet is the intended inline key set of a JWT rule, whose keys the dump hides.
 type hiddenKeySet struct {
@@ -155,7 +156,6 @@ func VerifyHiddenKeys(ctx context.Context, rules []RuleResult, sent []Result, ru
 		}
 		r.Status = RulesProved
 		r.Reason = ""
-		r.Notes = append(r.Notes, "the waypoint accepts the intended JWT secrets, but its dump does not show whether it has others too")
 	}
 }
 

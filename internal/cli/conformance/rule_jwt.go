@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 	"google.golang.org/protobuf/proto"
 	securityv1beta1 "istio.io/api/security/v1beta1"
@@ -15,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
 // This file compares a chain's JWT filter with the RequestAuthentications.
@@ -102,6 +104,9 @@ func (s *settingsCheck) checkJWT() {
 		case difference != "":
 			s.differJWT("the waypoint has other %s for the issuer %q than its RequestAuthentication", difference, provider.GetIssuer())
 		case rule.GetJwks() != "" && inlineKeys(provider) == redacted:
+			s.doubt("the dump hides the keys of the issuer %q and their number, which a newer gowaypoint shows for a valid key set",
+				provider.GetIssuer())
+		case hasHiddenKeys(provider, rule):
 			s.hiddenKeys = append(s.hiddenKeys, newHiddenKeySet(rule))
 		case !hasInlineKeys(provider, rule):
 			s.note("the keys of the issuer %q are fetched, and were not compared", provider.GetIssuer())
@@ -147,7 +152,8 @@ func pairProviders(got *jwtv3.JwtAuthentication, want *expectedJWT) (pairs map[s
 	}
 	// A rule whose keys are fetched fits any keys, so it must not be paired first.
 	sameKeys := func(p *jwtv3.JwtProvider, name string) bool {
-		return hasInlineKeys(p, want.rules[name]) && sameSettings(p, name)
+		hasKeys := hasInlineKeys(p, want.rules[name]) || hasHiddenKeys(p, want.rules[name])
+		return hasKeys && sameSettings(p, name)
 	}
 	for _, fits := range []func(*jwtv3.JwtProvider, string) bool{sameKeys, sameSettings, sameIssuer} {
 		var unpaired []string
@@ -180,6 +186,8 @@ func providerDifference(got *jwtv3.JwtProvider, want *expectedJWT, name string) 
 		return "keys"
 	case hasInlineKeys(got, rule) && !sameKeySet(inlineKeys(got), rule.GetJwks()):
 		return "keys"
+	case hasHiddenKeys(got, rule) && inlineKeys(got) != dumpedKeys(rule):
+		return "keys (" + strings.TrimPrefix(inlineKeys(got), redacted+" ") + " in all)"
 	case !proto.Equal(loaded, expected):
 		return "settings (" + differingFields(loaded, expected) + ")"
 	}
@@ -212,7 +220,20 @@ func inlineKeys(p *jwtv3.JwtProvider) string {
 
 // hasInlineKeys reports whether both the dump and the rule show the keys of p.
 func hasInlineKeys(p *jwtv3.JwtProvider, rule *securityv1beta1.JWTRule) bool {
-	return rule.GetJwks() != "" && p.GetRemoteJwks() == nil && inlineKeys(p) != redacted
+	return rule.GetJwks() != "" && p.GetRemoteJwks() == nil && !strings.HasPrefix(inlineKeys(p), redacted)
+}
+
+// hasHiddenKeys reports whether the rule has keys, and the dump shows only how many p has.
+func hasHiddenKeys(p *jwtv3.JwtProvider, rule *securityv1beta1.JWTRule) bool {
+	return rule.GetJwks() != "" && strings.HasPrefix(inlineKeys(p), redacted+" ")
+}
+
+// dumpedKeys returns the inline keys of rule as gowaypoint's dump would show them.
+func dumpedKeys(rule *securityv1beta1.JWTRule) string {
+	source := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: rule.GetJwks()}}
+	provider := &jwtv3.JwtProvider{JwksSourceSpecifier: &jwtv3.JwtProvider_LocalJwks{LocalJwks: source}}
+	admin.Redact(provider)
+	return inlineKeys(provider)
 }
 
 // sameKeySet reports whether two JSON Web Key Sets have the same keys, whatever

@@ -49,8 +49,11 @@ func TestJWTSettings(t *testing.T) {
 	const fetchedRule = `{issuer: login, audiences: [shop, cart], jwksUri: "https://login.example/keys"}`
 	const localKeys = `"localJwks":{"inlineString":"{\"keys\":[{\"kid\":\"fetched\"}]}"}`
 	fetched := rules(fetchedRule)
-	const loginKeys, hiddenKeys = `"{\"keys\":[{\"kid\":\"a\"},{\"kid\":\"b\"}]}"`, `"` + redacted + `"`
+	const loginKeys = `"{\"keys\":[{\"kid\":\"a\"},{\"kid\":\"b\"}]}"`
+	hiding := func(count string) []string { return []string{loginKeys, `"` + redacted + count + `"`} }
 	withSecret := edited(`{"kid":"a"},{"kid":"b"}`, `{"kty":"oct","k":"c2VjcmV0"}`)
+	withRepeatedSecret := edited(`{"kid":"a"},{"kid":"b"}`, `{"kty":"oct","k":"c2VjcmV0"},{"kid":"b","kty":"oct","k":"c2VjcmV0"}`)
+	withMixedKeys := edited(`{"kid":"a"}`, `{"kty":"oct","k":"c2VjcmV0"}`)
 	runRuleTests(t, []ruleTest{
 		{name: "same", intended: login, loaded: login, want: proved()},
 		{name: "same on 1.24", intended: login, loaded: login, release: "1.24", want: proved()},
@@ -61,10 +64,14 @@ func TestJWTSettings(t *testing.T) {
 		{name: "stale audience", intended: login, loaded: edited("cart", "test"), want: different("other audiences")},
 		{name: "stale key", intended: login, loaded: edited(`"b"`, `"c"`), want: different("other keys")},
 		{
-			name: "hidden secret", intended: withSecret, loaded: login, replace: []string{loginKeys, hiddenKeys},
+			name: "hidden secret", intended: withSecret, loaded: login, replace: hiding(" 1 key"),
 			want: unchecked(`the dump hides the secret of the issuer "login"; to test it`),
 		},
-		{name: "hidden key that should be public", intended: login, loaded: login, replace: []string{loginKeys, hiddenKeys}, want: unchecked("other keys than HMAC")},
+		{name: "secret that was not revoked", intended: withSecret, loaded: login, replace: hiding(" 2 keys"), want: different("other keys (2 keys in all)")},
+		{name: "repeated secret", intended: withRepeatedSecret, loaded: login, replace: hiding(" 2 keys"), want: different("other keys")},
+		{name: "dump without the number", intended: withSecret, loaded: login, replace: hiding(""), want: unchecked("and their number")},
+		{name: "secret beside a public key", intended: withMixedKeys, loaded: login, replace: hiding(" 2 keys"), want: unchecked("other keys than HMAC")},
+		{name: "hidden key that should be public", intended: login, loaded: login, replace: hiding(" 2 keys"), want: different("other keys")},
 		{name: "stale location", intended: login, loaded: edited("{", "{fromParams: [t], "), want: different("from_params")},
 		{name: "token no longer optional", intended: edited("{", "{presence: REQUIRED, "), loaded: login, want: different("require")},
 		{name: "exempt path", intended: login, loaded: login, replace: []string{`"prefix":"/"`, `"prefix":"/api"`}, want: different("require")},
