@@ -1,6 +1,7 @@
 package policydiff
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
@@ -27,6 +28,25 @@ func OtherPatchReleases(v istio.Version, sets ...*manifest.Set) (others []istio.
 		}
 	}
 	return others
+}
+
+// InEachRelease returns a copy of set for each patch release that it may run, as far as
+// ztunnel enforces its policies differently. The first has the release that set emulates.
+// If there is no other, the result is set itself.
+func InEachRelease(set *manifest.Set) []*manifest.Set {
+	var others []istio.Version
+	if len(set.Mesh.Releases()) > 1 {
+		others = OtherPatchReleases(set.Mesh.Version, set)
+	}
+	if len(others) == 0 {
+		return []*manifest.Set{set}
+	}
+
+	var all []*manifest.Set
+	for _, v := range slices.Concat(set.Mesh.Releases()[:1], others) {
+		all = append(all, set.WithRelease(v, false))
+	}
+	return all
 }
 
 // A releaseDependency is a policy that can give [Compare] another result in another release.
@@ -100,32 +120,63 @@ func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Versi
 	}
 
 	edits, policies := diffPolicies(atZtunnel.Before, atZtunnel.After)
-	var dependencies []releaseDependency
+	var edited []releaseDependency
 	for _, e := range edits {
-		dependencies = append(dependencies, releaseDependency{policy: e.policy(), PatchChange: changes[e.policy()]})
+		edited = append(edited, releaseDependency{policy: e.policy(), PatchChange: changes[e.policy()]})
 	}
 	for _, p := range policies {
 		candidates = append(candidates, releaseDependency{policy: nameOf(&p), PatchChange: changes[nameOf(&p)]})
 	}
-	if len(candidates) == 0 || dependencies != nil {
-		return dependencies, nil
+	// An edited policy is the likelier cause. Without one, an unchanged policy can hide
+	// the effect of another edit in only one release.
+	if edited != nil {
+		candidates = edited
 	}
-
-	// An unchanged policy can hide the effect of another edit in only one release.
-	current, err := Compare(before, after, o)
-	if err != nil {
-		return nil, err
-	}
-	next, err := Compare(patched.Before, patched.After, o)
-	if err != nil {
-		return nil, err
-	}
-	haveSameOutcomes := func(a, b DecisionChange) bool { return a.outcomes() == b.outcomes() }
-	hasSameChanges := slices.EqualFunc(current.Changes, next.Changes, haveSameOutcomes)
-	if hasSameChanges && current.MissesPlaintext == next.MissesPlaintext {
+	if len(candidates) == 0 {
 		return nil, nil
 	}
+
+	agree, err := haveSameChanges(Pair[PolicyRevision]{before, after}, patched, o)
+	if err != nil || agree {
+		return nil, err
+	}
 	return candidates, nil
+}
+
+// haveSameChanges reports whether [Compare] finds the same changes for a and b, which
+// are one edit in two releases.
+func haveSameChanges(a, b Pair[PolicyRevision], o Options) (bool, error) {
+	inA, err := Compare(a.Before, a.After, o)
+	if err != nil {
+		return false, err
+	}
+	inB, err := Compare(b.Before, b.After, o)
+	if err != nil {
+		return false, err
+	}
+	haveSameOutcomes := func(a, b DecisionChange) bool { return a.outcomes() == b.outcomes() }
+	if !slices.EqualFunc(inA.Changes, inB.Changes, haveSameOutcomes) || inA.MissesPlaintext != inB.MissesPlaintext {
+		return false, nil
+	}
+
+	// Changes with equal outcomes can still concern different requests.
+	if isConfirmed, err := confirmsExamples(a, inB.Changes, o); err != nil || !isConfirmed {
+		return false, err
+	}
+	return confirmsExamples(b, inA.Changes, o)
+}
+
+// confirmsExamples reports whether revisions decide the example of each change as it says.
+func confirmsExamples(revisions Pair[PolicyRevision], changes []DecisionChange, o Options) (bool, error) {
+	ev, err := newEvaluators(revisions.Before, revisions.After, &o)
+	if err != nil {
+		return false, err
+	}
+	isRefuted := slices.ContainsFunc(changes, func(c DecisionChange) bool {
+		return ev.Before.authorizeRequest(&c.ExampleRequest).Decision != c.Before.Decision ||
+			ev.After.authorizeRequest(&c.ExampleRequest).Decision != c.After.Decision
+	})
+	return !isRefuted, cmp.Or(ev.Before.err, ev.After.err)
 }
 
 func (ev *evaluator) isEnforcedByZtunnel(policy *istio.Policy) bool {

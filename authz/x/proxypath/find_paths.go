@@ -82,7 +82,7 @@ func FindPossiblePaths(set *manifest.Set, o Options) (*Chains, error) {
 		}
 	}
 	f.foundPaths.VariesOnlyByPod = !f.foundPaths.uncertain
-	if f.foundPaths.DestinationPort != o.Port {
+	if f.foundPaths.DestinationPort != o.Port && !o.OmitPortNote {
 		f.addNote("using port %d, the only port of %s", f.foundPaths.DestinationPort,
 			manifest.ObjectName(f.foundPaths.Destination))
 	}

@@ -144,6 +144,17 @@ func (a *AuthzResultsByPath) PassesEnvoy() bool {
 	return false
 }
 
+// TestsInternalAddress reports whether a waypoint in a has rules with
+// [ProxyRules].TestsInternalAddress. Envoy can then deny what gowaypoint allows.
+func (a *AuthzResultsByPath) TestsInternalAddress() bool {
+	for r := range a.allResults() {
+		if r.Rules.TestsInternalAddress {
+			return true
+		}
+	}
+	return false
+}
+
 // maxExplainedClauses bounds the work of explaining one denial.
 const maxExplainedClauses = 1000
 
@@ -159,6 +170,9 @@ func (r *Resolution) GowaypointWarning() string {
 	other := r.OnGowaypoint
 	if other == nil {
 		return ""
+	}
+	if r.Result != nil && r.outcome == string(Deny) && r.Result.TestsInternalAddress() {
+		return "gowaypoint may allow this request, because it tests the client's address"
 	}
 	if other.Doubt != nil {
 		return "gowaypoint may deny this request, but Envoy does not: " + other.Doubt.Reason()

@@ -81,6 +81,8 @@ type Options struct {
 	// because it was taken from a log. The destination then does not need to be
 	// in the input.
 	SkipNameCheck bool
+	// OmitPortNote leaves the choice of a Service's only port out of the notes.
+	OmitPortNote bool
 
 	// skipsLabelGuesses gives pods that are not in the input only their known labels.
 	skipsLabelGuesses bool

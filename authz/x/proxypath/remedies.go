@@ -9,7 +9,7 @@ import "github.com/gowaypoint/gowaypoint/internal/istioname"
 type Means struct {
 	// Fields has an instruction for each fact that is part of a request: [Host],
 	// [ClientAddress], [DestinationAddress] and [Port]. That for [ClientRole] says how to
-	// supply the client's identity.
+	// supply the client's identity. A command without --cluster also needs one for [Release].
 	Fields map[Fact]string
 	// CanReadCluster is true if the command has the flag --cluster.
 	CanReadCluster bool
@@ -32,6 +32,8 @@ func (d *Doubt) remedy(fact Fact, m Means) string {
 	switch {
 	case d.steps[fact] != "":
 		return d.steps[fact]
+	case fact == Release && m.CanReadCluster:
+		return StepToNameRelease
 	case isAddressOfPods && d.hasCluster:
 		return "wait until its pods are running"
 	case isAddressOfPods && m.CanReadCluster:
@@ -45,6 +47,10 @@ func (d *Doubt) remedy(fact Fact, m Means) string {
 	}
 	return m.Fields[fact]
 }
+
+// StepToNameRelease is the remedy for [Release]. It has no example, because a user who
+// copied one would get a definite result for the wrong release.
+const StepToNameRelease = "pass --istio 1.MINOR.PATCH or --cluster"
 
 // showProxyOfDump is the remedy for [WaypointProxy] if the input is Envoy configuration.
 const showProxyOfDump = "use the proxy's whole config dump, which has a bootstrap section"

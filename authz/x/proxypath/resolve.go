@@ -49,6 +49,8 @@ type Possibility struct {
 	Query     query.Query
 	// Waypoint, if not empty, replaces the option of that name.
 	Waypoint string
+	// Release, if not zero, is the one release of Istio to evaluate Query in.
+	Release istio.Version
 }
 
 // Subject returns what the decision depends on, such as "the host and the port".
@@ -71,9 +73,22 @@ type Decider func(query.Query) (outcome string, err error)
 
 // Resolve is like [Evaluator.Evaluate], but predicts the proxy that each waypoint runs, unless
 // q has another prediction than the default. It also tries the values of the facts that q
-// and the input lack, and another waypoint if the one on the path is a guess.
-// clientAddresses, if known, are those of the client.
+// and the input lack, another waypoint if the one on the path is a guess, and the other patch
+// releases of Istio that the mesh may run. clientAddresses, if known, are those of the client.
 func (e *Evaluator) Resolve(o Options, q query.Query, clientAddresses []netip.Addr) (Resolution, error) {
+	r, err := e.resolveInRelease(o, q, clientAddresses)
+	if err != nil || r.Doubt != nil {
+		return r, err
+	}
+	r.Doubt, err = e.tryOtherReleases(&r, o, q, clientAddresses)
+	if r.Doubt != nil {
+		r.OnGowaypoint = nil // It holds for only one of them.
+	}
+	return r, err
+}
+
+// resolveInRelease is like Resolve, but tries no other release.
+func (e *Evaluator) resolveInRelease(o Options, q query.Query, clientAddresses []netip.Addr) (Resolution, error) {
 	q.Prediction = cmp.Or(q.Prediction, query.EnvoyUnlessShown)
 	resolveQuery := func(q query.Query) (Resolution, error) {
 		return e.resolveFacts(o, q, clientAddresses, (*AuthzResultsByPath).outcome)

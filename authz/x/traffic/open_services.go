@@ -66,6 +66,12 @@ func OpenThroughWaypoint(suggested *manifest.Set, policies []GeneratedPolicy) (o
 	return open
 }
 
+// DescribeOpenInSomeReleases returns a sentence about the named Service, which is open in
+// only some of the patch releases that the mesh may run.
+func DescribeOpenInSomeReleases(name string) string {
+	return name + " stays open to every client in some patch releases of Istio: " + proxypath.StepToNameRelease + "."
+}
+
 // strangerAddress is reserved for documentation, so no allowlist has it.
 var strangerAddress = netip.MustParseAddr("203.0.113.7")
 

@@ -30,8 +30,8 @@ type Change struct {
 type Comparison struct {
 	before, after *Replayer
 	edits         *policydiff.EditFinder
-	// otherReleases has a comparison for each other patch release that may be in use.
-	otherReleases []*Comparison
+	// releases has a comparison for each patch release that may be in use, if they differ.
+	releases []*Comparison
 }
 
 // NewComparison returns the comparison of two replayers. If anyPatch is true, the mesh may
@@ -44,8 +44,12 @@ func NewComparison(before, after *Replayer, anyPatch bool) *Comparison {
 	}
 
 	version := after.TargetOptions.Version
-	for _, other := range policydiff.OtherPatchReleases(version, before.Manifests, after.Manifests) {
-		c.otherReleases = append(c.otherReleases, NewComparison(before.inRelease(other), after.inRelease(other), false))
+	others := policydiff.OtherPatchReleases(version, before.Manifests, after.Manifests)
+	if len(others) == 0 {
+		return c
+	}
+	for _, v := range append(others, version.PatchesAtZtunnel()[0]) {
+		c.releases = append(c.releases, NewComparison(before.inRelease(v), after.inRelease(v), false))
 	}
 	return c
 }
@@ -56,7 +60,7 @@ func (r *Replayer) policyRevision() policydiff.PolicyRevision {
 }
 
 func (r *Replayer) inRelease(v istio.Version) *Replayer {
-	other := r.WithManifests(r.Manifests)
+	other := r.WithManifests(r.Manifests.WithRelease(v, false))
 	other.TargetOptions.Version = v
 	return other
 }
@@ -69,14 +73,11 @@ func (c *Comparison) Compare(e *LogEntry, before, after ReplayResult) (Change, b
 		return newChange(before, after), true
 	}
 	found := c.findCause(e, &before, &after)
-	for _, other := range c.otherReleases {
-		if found == nil && other.mayChange(e) {
-			release := other.after.TargetOptions.Version.String()
-			found = &policydiff.PossibleChange{
-				Cause:     "ztunnel enforces the policies differently in Istio " + release,
-				DependsOn: "patch release of Istio",
-				Remedy:    "Istio's patch release is not known: name yours, as in --istio " + release,
-			}
+	if found == nil && slices.ContainsFunc(c.releases, func(in *Comparison) bool { return in.mayChange(e) }) {
+		found = &policydiff.PossibleChange{
+			Cause:     "ztunnel enforces the policies differently in some patch releases of Istio",
+			DependsOn: "patch release of Istio",
+			Remedy:    string(proxypath.Release) + " is not known: " + proxypath.StepToNameRelease,
 		}
 	}
 	if found == nil {

@@ -14,8 +14,9 @@ import (
 func (e *incompleteLogEvaluator) previewSwitch(
 	out *ReplayResult, best *proxypath.Resolution, options proxypath.Options, q query.Query,
 ) error {
-	// gowaypoint, too, denies what Envoy denies.
-	if out.Decision == Denied || !best.Result.PassesEnvoy() {
+	// gowaypoint, too, denies what Envoy denies, unless Envoy tests the wrong address.
+	staysDenied := out.Decision == Denied && !best.Result.TestsInternalAddress()
+	if staysDenied || !best.Result.PassesEnvoy() {
 		return nil
 	}
 	isUndecided := out.Decision == Unknown

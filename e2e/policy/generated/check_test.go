@@ -77,7 +77,7 @@ type checkResult struct {
 }
 
 func runCheck(manifests string, flags ...string) (result checkResult) {
-	result.output, _ = runAuthz(manifests, append([]string{"check", "-f", "-", "-o", "json"}, flags...)...)
+	result.output, _ = runAuthz(manifests, append([]string{"check", "-f", "-", "-o", "json", linkedRelease()}, flags...)...)
 	_ = json.Unmarshal([]byte(result.output), &result) // an error leaves the verdict empty
 	return result
 }
@@ -134,7 +134,7 @@ func checkWithoutSource(m Mesh, r Request, withSource string, outcomes []Outcome
 		return ""
 	}
 	r.Identity = ""
-	out, code := runAuthz(m.YAML(), append([]string{"check", "-f", "-", "-o", "json"}, r.Flags()...)...)
+	out, code := runAuthz(m.YAML(), append([]string{"check", "-f", "-", "-o", "json", linkedRelease()}, r.Flags()...)...)
 	const reason = "requires mutual TLS"
 	allowed := slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Decision == Allow })
 	var result struct{ Because string }

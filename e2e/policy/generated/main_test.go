@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/pflag"
 	istiolog "istio.io/istio/pkg/log"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/internal/cli/authzcmd"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -112,6 +113,9 @@ func runAuthz(stdin string, args ...string) (string, int) {
 	}
 	return out.String(), 0
 }
+
+// linkedRelease returns the flag that names the release of the istiod in these tests.
+func linkedRelease() string { return "--istio=" + istio.Newest.String() }
 
 // clearFlags lets the garbage collector free c and its input. Cobra keeps each
 // flag that has a completion function forever, which adds up to 5 MB per mesh.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -114,4 +115,16 @@ func checkArgsForQuery(file string, q meshgen.RequestWithDestination) []string {
 		args = append(args, "--for", q.TargetResource)
 	}
 	return args
+}
+
+func TestOnlyPortIsNotedOnRequest(t *testing.T) {
+	mesh := tempFile(t, "m.yaml", meshWithWaypoint(waypointWithImage(""), policyYAML("p", cartTargetRef+", rules: [{}]")))
+	for command, want := range map[string]bool{"check": false, "check -v": true, "explain": true} {
+		args := append(strings.Fields(command), mesh, "--source", "web/front")
+		out, _ := runForStdout(t, args...)
+		out += runForStderr(args...)
+		if got := strings.Contains(out, "the only port"); got != want {
+			t.Errorf("%s: has the note = %t, want %t:\n%s", command, got, want, out)
+		}
+	}
 }

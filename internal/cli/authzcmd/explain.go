@@ -198,6 +198,10 @@ func writeExplanation(w io.Writer, r *checkResult, all []proxyChainResult) {
 	} else if r.ResponseCodeDetails != "" {
 		fmt.Fprintf(w, "  The connection is closed. %s\n", formatResponseDetails(r.ResponseCodeDetails))
 	}
+	if r.dependsOnRelease {
+		writePossibleDecisions(w, r)
+		fmt.Fprintf(w, "  The details below are for Istio %v\n", all[0].proxyDecisions[0].request.proxy.Version)
+	}
 	// all paths have the same decision.
 	if len(all) > 1 && r.Decision != undeterminedDecisionLabel {
 		all = []proxyChainResult{*displayedPath(all)}

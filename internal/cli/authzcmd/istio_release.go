@@ -17,7 +17,7 @@ type releaseFlag struct {
 func (rf *releaseFlag) register(cmd *cobra.Command) {
 	rf.cmd = cmd
 	cmd.Flags().StringVar(&rf.istioVersion, "istio", "",
-		"Istio release to emulate, such as 1.31.4 (default: that of the cluster, or else "+istio.Newest.String()+")")
+		"Istio release of the mesh, as 1.MINOR.PATCH, or 1.MINOR for all of its patches (default: that of the cluster, or else the newest known minor version)")
 }
 
 // parse returns the release in --istio. It prints a note if that is newer than all
@@ -35,16 +35,24 @@ func (rf *releaseFlag) parse() (istio.Version, error) {
 }
 
 // release returns the Istio release to emulate, and whether its patch number is open.
-// That is the one in --istio, if cmd has that flag, or else that of the cluster.
+// That is the one in --istio, if cmd has that flag, or else that of the cluster. The cluster
+// also supplies the patch number for a minor version in the flag.
 func (ci *clusterInput) release(cmd *cobra.Command) (v istio.Version, anyPatch bool) {
 	var name string
 	if flag := cmd.Flags().Lookup("istio"); flag != nil {
 		name = flag.Value.String()
 	}
-	if name == "" && ci.mesh != nil {
+	if ci.mesh != nil && (name == "" || isMinorVersionOf(name, ci.mesh.Version)) {
 		name = ci.mesh.Version
 	}
 	// The command has checked its flag. A cluster may run a build without a number.
 	v, _ = istio.ParseVersion(name)
 	return v, !istio.NamesPatch(name)
+}
+
+// isMinorVersionOf reports whether name is the minor version of release, without a patch number.
+func isMinorVersionOf(name, release string) bool {
+	named, _ := istio.MinorVersion(name)
+	actual, isKnown := istio.MinorVersion(release)
+	return isKnown && named == actual && !istio.NamesPatch(name)
 }

@@ -77,6 +77,7 @@ func (ch *checker) pathOptions() proxypath.Options {
 		ClientWorkload: ch.clientWorkload,
 		DefaultPodMode: pods,
 		Anonymous:      !ch.fromGateway,
+		OmitPortNote:   ch.isBrief && !ch.input.verbose,
 	}
 	options.TCP = options.TCP || ch.request.Query.IsTCPConnection
 	return options
@@ -296,6 +297,9 @@ func (d *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *pro
 	default:
 		d.request.authzContext.authzChain = evaluated.Rules.AuthzFilterChain
 		d.request.describeDecision(c, d.checkResult, evaluated.Request)
+		if evaluated.Rules.TestsInternalAddress {
+			d.Notes = append(slices.Clip(d.Notes), internalAddressNote)
+		}
 	}
 	if p.Enforcer != istio.ByWaypoint {
 		proxyName := p.String()
@@ -313,6 +317,8 @@ func (d *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *pro
 		}
 	}
 }
+
+const internalAddressNote = "before Istio 1.30.8 and 1.31.4, an Envoy waypoint compares ipBlocks and source.ip with an internal address, which is in no range"
 
 // describeZtunnelDenial updates the receiver for a connection that the ztunnel
 // p denies. It sets ResponseCodeDetails to the message that ztunnel would log.

@@ -43,7 +43,7 @@ func TestOtherTrustDomainMustBeStated(t *testing.T) {
 		{"flag", mesh + atPods(corpWaypoint), "--trust-domain corp.example", false},
 		{"flag with the default", mesh + atPods(corpWaypoint), "--trust-domain cluster.local", false},
 		{"MeshConfig", mesh + atPods(corpWaypoint) + "---\nmeshConfig: {trustDomain: corp.example}\n", "", false},
-		{"alias", mesh + atPods(corpWaypoint) + "---\nmeshConfig: {trustDomainAliases: [corp.example]}\n", "", false},
+		{"alias", mesh + atPods(corpWaypoint) + "---\nmeshConfig: {trustDomainAliases: [corp.example]}\n", "--istio 1.32.1", false},
 		{"any domain", mesh + atPods("*/ns/shop/sa/waypoint"), "", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
