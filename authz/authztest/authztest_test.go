@@ -65,6 +65,27 @@ spec: {rules: [{from: [{source: {principals: [example.org/ns/web/sa/front]}}]}]}
 	}
 }
 
+// TestRunReadsRelease has a policy that closes the pods only since Istio 1.31.6 and 1.32.2.
+func TestRunReadsRelease(t *testing.T) {
+	t.Chdir(t.TempDir())
+	testutil.WriteFile(t, "mesh.yaml", `{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: cart, namespace: shop, labels: {app: cart}},
+  spec: {containers: [{name: a}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: cart, namespace: shop},
+  spec: {selector: {app: cart}, ports: [{name: http, port: 80}]}}
+---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: no-debug, namespace: shop},
+  spec: {selector: {matchLabels: {app: cart}}, action: DENY, rules: [{to: [{operation: {paths: [/debug]}}]}]}}
+`)
+	for release, decision := range map[string]string{"1.30": "allow", "1.32.1": "allow", "1.31.6": "deny"} {
+		testutil.WriteFile(t, "cases.yaml",
+			"istio: "+release+"\ncases: [{name: "+release+", for: Service/shop/cart, from: web/front, expect: "+decision+"}]\n")
+		authztest.Run(t, "mesh.yaml", "cases.yaml")
+	}
+}
+
 // TestMiddlewareDiffersFromMesh covers the requests that the Go guide lists as
 // ambiguous, and similar ones that are not.
 func TestMiddlewareDiffersFromMesh(t *testing.T) {

@@ -44,7 +44,10 @@ type Case struct {
 	// Anonymous is true if the client is "nobody", which cannot use mutual TLS. A
 	// case that names no client stands for an unspecified client in the mesh.
 	Anonymous bool
-	Expect    Expectation
+	// Release is the Istio version that the case's file names, such as "1.30" or
+	// "1.31.4". If it is empty, the case runs in that of the [MeshUnderTest].
+	Release string
+	Expect  Expectation
 }
 
 // Location returns the position of the case as file:line.

@@ -14,6 +14,7 @@ var caseFields = proxypath.Means{Fields: map[proxypath.Fact]string{
 	proxypath.DestinationAddress: "set destinationIp in the case or in defaults",
 	proxypath.Port:               "set port in the case or in defaults",
 	proxypath.ClientRole:         "set source in the case or in defaults",
+	proxypath.Release:            `add "istio: 1.MINOR.PATCH" to the file of cases, or pass --istio to "waypoint authz test"`,
 }}
 
 // ExplainDoubt returns the error for a case whose decision is in doubt. It has a further

@@ -11,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
@@ -19,8 +20,8 @@ import (
 
 // Parse parses a YAML table of test cases. The name file is used in messages.
 //
-// The document has the key cases, and optionally defaults and clients. A case
-// has the following keys:
+// The document has the key cases, and optionally defaults, clients and istio,
+// which names the mesh's release of Istio. A case has the following keys:
 //
 //   - name is the name of the case.
 //   - from is one client or a list of clients. A client is the name of an entry
@@ -118,6 +119,7 @@ func (e Errors) Error() string {
 type testTableParser struct {
 	file                 string
 	errors               Errors
+	release              string
 	defaultRequestFields fieldSetters
 	clients              map[string]namedClientOrOperation
 	yamlMergeKeyCount    int
@@ -139,8 +141,10 @@ func (p *testTableParser) addError(n *yaml.Node, field, format string, args ...a
 func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 	p.clients = map[string]namedClientOrOperation{}
 	var cases *yaml.Node
-	p.eachKnownKey(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
+	p.eachKnownKey(n, "", []string{"istio", "defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
 		switch key {
+		case "istio":
+			p.release = p.parseRelease(v)
 		case "defaults":
 			p.parseFields(v, "defaults", &p.defaultRequestFields, requestFields)
 		case "clients":
@@ -162,10 +166,23 @@ func (p *testTableParser) parseTable(n *yaml.Node) []Case {
 	return out
 }
 
+// parseRelease returns the Istio version in n as it is written. As a YAML number,
+// 1.30 would lose its last digit.
+func (p *testTableParser) parseRelease(n *yaml.Node) string {
+	if n.Kind != yaml.ScalarNode || n.Tag == "!!null" || n.Value == "" {
+		p.addError(n, "istio", "expected an Istio version, as 1.MINOR.PATCH or 1.MINOR")
+		return ""
+	}
+	if _, err := istio.ParseVersion(n.Value); err != nil {
+		p.addError(n, "istio", "%v", err)
+	}
+	return n.Value
+}
+
 // parseCase parses one entry of cases and expands it into one Case for each
 // combination of client and operation.
 func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
-	c := Case{File: p.file, Line: n.Line}
+	c := Case{File: p.file, Line: n.Line, Release: p.release}
 	var own fieldSetters
 	var from, to, expect *yaml.Node
 	ok := p.eachKnownKey(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...),
