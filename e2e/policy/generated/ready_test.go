@@ -31,7 +31,7 @@ type trial struct {
 func tryEnforcing(t *testing.T, prometheus string, m Mesh, requests []Request) trial {
 	t.Helper()
 	before, metrics := measure(t, m, requests)
-	args := append([]string{"ready", "-f", "-", "--stable-for", "10m"}, metrics.store(t, prometheus)...)
+	args := append([]string{"ready", "-f", "-", "--stable-for", "10m", linkedRelease()}, metrics.store(t, prometheus)...)
 	out, code := runAuthz(m.YAML(), args...)
 	result := trial{ready: code == 0, output: out}
 	enforced := enforce(m)
@@ -227,7 +227,7 @@ func TestReadyNeedsEvidence(t *testing.T) {
 		if c.damage != nil {
 			c.damage(metrics)
 		}
-		args := append([]string{"ready", "-f", "-", "--stable-for", "10m", "-o", "json"}, metrics.store(t, prometheus)...)
+		args := append([]string{"ready", "-f", "-", "--stable-for", "10m", "-o", "json", linkedRelease()}, metrics.store(t, prometheus)...)
 		out, code := runAuthz(c.m.YAML(), args...)
 		if !strings.Contains(out, c.want) || (code == 0) != (c.name == "complete") {
 			t.Errorf("%s: ready exited with %d, want the text %s in:\n%s", c.name, code, c.want, out)
