@@ -176,9 +176,9 @@ func (p *printedCommandsTest) testHelpExamples(ctx context.Context, t *testing.T
 		return err
 	})
 	here := strings.NewReplacer("shop/cart", "hints/hints", "shop", "hints")
-	for _, c := range []struct{ command, output string }{
-		{"replay", "DENY policy hints/no-post"},
-		{"suggest", "- /hello"},
+	for _, c := range []struct{ command, flags, output string }{
+		{"replay", "", "DENY policy hints/no-post"},
+		{"suggest", " --allow-any-client", "- /hello"}, // Istio's default format has no identities.
 	} {
 		help, err := p.RunShellCommand(ctx, "waypoint authz "+c.command+" --help")
 		testutil.NoError(t, err)
@@ -188,7 +188,7 @@ func (p *printedCommandsTest) testHelpExamples(ctx context.Context, t *testing.T
 		}
 		command, _, _ := strings.Cut(here.Replace(example[1]), " > ")
 		// Exit code 1 reports a finding.
-		p.run(ctx, t, "cd "+dir+" && "+command+" || [ $? = 1 ]", "0", c.output)
+		p.run(ctx, t, "cd "+dir+" && "+command+c.flags+" || [ $? = 1 ]", "0", c.output)
 	}
 }
 

@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"hash/maphash"
 	"iter"
 	"path"
 	"strings"
@@ -22,9 +23,9 @@ const (
 )
 
 // mergePaths merges logged paths that differ only in one segment, if that
-// segment has more than threshold distinct values. For example, /users/ann,
-// /users/bob and many more become /users/{*}. It returns the request counts for
-// the merged paths.
+// segment has more than threshold distinct values from one client with one method.
+// For example, /users/ann, /users/bob and many more become /users/{*}. It returns
+// the request counts for the merged paths.
 func (pg *PolicyGenerator) mergePaths(all map[requestKey]int, threshold int) map[requestKey]int {
 	for changed := true; changed; {
 		changed = false
@@ -33,11 +34,8 @@ func (pg *PolicyGenerator) mergePaths(all map[requestKey]int, threshold int) map
 		for k, n := range all {
 			segments := strings.Split(k.path, "/")
 			for i, at := range pg.variableSegments(k, segments) {
-				limit := threshold
-				if i == 1 {
-					limit *= firstSegmentFactor
-				}
-				if values[at].areResourceNames(limit) {
+				if values[at].areResourceNames(limitFor(i, threshold)) {
+					pg.merged.add(k)
 					segments[i] = wildcardFor(segments[i])
 					k.path = strings.Join(segments, "/")
 					changed = true
@@ -51,24 +49,58 @@ func (pg *PolicyGenerator) mergePaths(all map[requestKey]int, threshold int) map
 	return all
 }
 
-// A segmentPlace identifies one segment in the paths that are otherwise equal.
+// limitFor returns the threshold for the segment with index i.
+func limitFor(i, threshold int) int {
+	if i == 1 {
+		return threshold * firstSegmentFactor
+	}
+	return threshold
+}
+
+// mergedPaths remembers the paths that a wildcard has replaced, with their destinations and
+// clients. It keeps only hashes, because merging has to free memory.
+type mergedPaths struct {
+	seed   maphash.Seed
+	hashes map[uint64]bool
+}
+
+func (m *mergedPaths) add(k requestKey) {
+	if m.hashes == nil {
+		m.seed = maphash.MakeSeed()
+		m.hashes = map[uint64]bool{}
+	}
+	k.method = ""
+	m.hashes[maphash.Comparable(m.seed, k)] = true
+}
+
+// has reports whether a wildcard has replaced path in a request of client, with any method.
+func (m *mergedPaths) has(to policyTarget, client, path string) bool {
+	k := requestKey{destination: to, client: client, path: path}
+	return m.hashes != nil && m.hashes[maphash.Comparable(m.seed, k)]
+}
+
+// A segmentPlace identifies one segment in the requests that are otherwise equal.
 type segmentPlace struct {
-	destination policyTarget
-	around      string
+	destination    policyTarget
+	client, method string
+	around         string
 }
 
 // variableSegments yields the index and the place of each segment of k's path that a
 // wildcard may replace, starting with the last.
 func (pg *PolicyGenerator) variableSegments(k requestKey, segments []string) iter.Seq2[int, segmentPlace] {
 	return func(yield func(int, segmentPlace) bool) {
-		for i := len(segments) - 1; i > 0 && k.method != ""; i-- {
+		if k.method == "" || k.isGRPC() {
+			return
+		}
+		for i := len(segments) - 1; i > 0; i-- {
 			wildcard := wildcardFor(segments[i])
 			isPage := isFileNameSegment(segments[i]) || (isSingleSegment(segments) && !isIDSegment(segments[i]))
 			if segments[i] == wildcard || segments[i] == "" || isPage || pg.mustSpell(k, segments[i]) {
 				continue
 			}
 			around := strings.Join(segments[:i], "/") + "/\x00" + wildcard + "/" + strings.Join(segments[i+1:], "/")
-			if !yield(i, segmentPlace{k.destination, around}) {
+			if !yield(i, segmentPlace{k.destination, k.client, k.method, around}) {
 				return
 			}
 		}

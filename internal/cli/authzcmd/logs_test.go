@@ -66,14 +66,14 @@ func TestReplayAndSuggestWithPodProxyLogs(t *testing.T) {
 				policyYAML("p", cartSelector+readers)), replay, exitDenied,
 			"the decision depends on the client identity",
 		},
-		{"what a sidecar sends is for pods", log(outbound + "}"), "suggest log", exitOK, "!targetRefs:"},
+		{"what a sidecar sends is for pods", log(outbound + "}"), "suggest log --allow-any-client", exitOK, "!targetRefs:"},
 		{
 			"the waypoint is let in at the pods", log(ztunnelLog(waypoint)+"\n"+podCallLine(waypoint), withWaypoint), "suggest -f m.yaml log",
 			exitOK, "matchLabels:",
 		},
 		{
 			"the selector of the Service", log(inbound, objectYAML("v1", "Service", "cart", "", "selector: {name: c}")),
-			"suggest -f m.yaml log", exitOK, "name: c\n",
+			"suggest -f m.yaml log --allow-any-client", exitOK, "name: c\n",
 		},
 	})
 }
@@ -135,14 +135,14 @@ func TestDeniedGRPCCallsInLogs(t *testing.T) {
 			args += " --format " + c.format
 		}
 		cases = append(cases,
-			commandCase{c.name + ": allowed", files, "suggest" + args, exitOK, "/shop.Cart/Get"},
-			commandCase{c.name + ": denied", files, "suggest" + args, exitOK, "!/shop.Cart/Empty"},
+			commandCase{c.name + ": allowed", files, "suggest --allow-any-client" + args, exitOK, "/shop.Cart/Get"},
+			commandCase{c.name + ": denied", files, "suggest --allow-any-client" + args, exitOK, "!/shop.Cart/Empty"},
 			commandCase{c.name + ": replay", files, "replay -f m.yaml" + args, exitDenied, "(1 also failed in the log)"},
 		)
 	}
 	runCommandCases(t, append(cases, commandCase{
 		"operators without a separator", map[string]string{"log": "POST|/a|200|-0"},
-		"suggest log --for Service/shop/cart --format " + custom + "%UPSTREAM_HOST%%DURATION%", exitOK, "- /a",
+		"suggest log --allow-any-client --for Service/shop/cart --format " + custom + "%UPSTREAM_HOST%%DURATION%", exitOK, "- /a",
 	}))
 
 	t.Chdir(t.TempDir())

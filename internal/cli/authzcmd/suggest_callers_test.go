@@ -75,8 +75,8 @@ func TestSuggestDeniesNoServedRequest(t *testing.T) {
 	fromSidecar := clusterLogLine("outbound|80||cart.shop.svc.cluster.local", 200)
 	mesh := waypointMesh()
 	runMissingWaypointCases(t, "suggest", []missingWaypointCase{
-		{"rare request", mesh, noIdentities, "", exitOK, "- /checkout"},
-		{"rare request with --least", mesh, noIdentities, "--least 2", exitOK, "too rare:\n#   1 request: GET /checkout"},
+		{"rare request", mesh, noIdentities, "--allow-any-client", exitOK, "- /checkout"},
+		{"rare request with --least", mesh, noIdentities, "--allow-any-client --least 2", exitOK, "too rare:\n#   1 request: GET /checkout"},
 		{"path that no rule can name", mesh, with("/a", "/a*"), "", exitError, served},
 		{"such a path that was not found", mesh, with(`/a","code":200`, `/a*","code":404`), "", exitOK, "name: cart-as-seen"},
 		{"such a path at ztunnel", ambientMesh(), strings.Replace(fromSidecar, "/a", "/a*", 1), "", exitOK, "- " + frontPrincipal},

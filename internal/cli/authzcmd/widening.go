@@ -60,6 +60,25 @@ func findWidening(before, after *manifest.Set, tryReadings bool) ([]widening, er
 	return all, nil
 }
 
+// findWideningInAnyRelease is like findWidening for generated policies, in each patch release
+// that the mesh may run.
+func findWideningInAnyRelease(before, after *manifest.Set) ([]widening, error) {
+	var all []widening
+	for _, set := range policydiff.InEachRelease(after) {
+		old := before
+		if set != after {
+			old = before.WithRelease(set.Mesh.Version, false)
+		}
+		// The logged paths were served, so they open nothing on the proxy that logged them.
+		widened, err := findWidening(old, set, false)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, widened...)
+	}
+	return all, nil
+}
+
 // withGenerated returns a copy of set to which the policies have been applied.
 func withGenerated(set *manifest.Set, policies []traffic.GeneratedPolicy) (*manifest.Set, error) {
 	var text bytes.Buffer
@@ -86,8 +105,7 @@ func withoutWidening(
 		if err != nil {
 			return nil, err
 		}
-		// The logged paths were served, so they open nothing on the proxy that logged them.
-		widened, err := findWidening(pg.Mesh, suggested, false)
+		widened, err := findWideningInAnyRelease(pg.Mesh, suggested)
 		if err != nil || len(widened) == 0 {
 			return policies, err
 		}
