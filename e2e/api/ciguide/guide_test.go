@@ -46,6 +46,15 @@ patches:
   patch: '[{"op": "add", "path": "/spec/rules/0/to/0/operation/methods/-", "value": "PUT"}]'
 END
 `
+	// The effect of this policy depends on the patch release of Istio.
+	denyPathAtPods = `cat >> shop/policies.yaml <<'END'
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: no-debug, namespace: shop}
+spec: {action: DENY, rules: [{to: [{operation: {paths: [/debug]}}]}]}
+END
+`
 	useDemo = "rm -r edge istio shop; waypoint demo --init mesh\n"
 )
 
@@ -78,6 +87,11 @@ func TestJobs(t *testing.T) {
 		"image update":          {edit: updateImage, want: []string{noChange}},
 		"new rule":              {edit: allowHead, want: []string{gainsAccess, "HEAD"}},
 		"failOpen":              {edit: failOpen, uncompared: 1, want: []string{"failOpen"}, wantNot: gainsAccess},
+		"rule that needs the release": {
+			edit:    denyPathAtPods,
+			want:    []string{"shop/no-debug"},
+			wantNot: "patch release",
+		},
 		"failOpen and a new rule": {
 			edit:       failOpen + allowHead,
 			uncompared: 1,

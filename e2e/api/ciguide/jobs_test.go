@@ -19,6 +19,9 @@ import (
 // a reviewer gets, and whether the job passed.
 type job func(pr *pullRequest) (report string, passed bool)
 
+// istioVersion is the value of the CI variable ISTIO_VERSION.
+const istioVersion = "1.32.2"
+
 // readJobs returns the guide's jobs, by the kind of pipeline.
 func readJobs(t *testing.T) map[string]job {
 	guide := testutil.ReadFile(t, "../../../docs/guides/review-policies-in-ci.md")
@@ -45,6 +48,7 @@ func isInstallation(script string) bool {
 }
 
 type gitHubJob struct {
+	Env   map[string]string
 	Steps []struct {
 		Run string
 		Env map[string]string
@@ -60,6 +64,7 @@ func (j gitHubJob) run(pr *pullRequest) (report string, passed bool) {
 	expressions := strings.NewReplacer(
 		"${{ github.event.pull_request.base.sha }}", pr.commitID("base"),
 		"${{ github.event.pull_request.number }}", "1",
+		"${{ vars.ISTIO_VERSION }}", istioVersion,
 		"${{ join(github.event.pull_request.labels.*.name, ',') }}", strings.Join(pr.labels, ","),
 	)
 	passed = true
@@ -68,8 +73,10 @@ func (j gitHubJob) run(pr *pullRequest) (report string, passed bool) {
 			continue
 		}
 		env := []string{"RUNNER_TEMP=" + temp}
-		for name, value := range step.Env {
-			env = append(env, name+"="+expressions.Replace(value))
+		for _, variables := range []map[string]string{j.Env, step.Env} {
+			for name, value := range variables {
+				env = append(env, name+"="+expressions.Replace(value))
+			}
 		}
 		if passed = pr.runScript(dir, "set -e\n"+ghStandIn+step.Run, env); !passed {
 			break
@@ -98,6 +105,7 @@ func (j gitLabJob) runOn(pr *pullRequest, ref, targetCommit string) (report stri
 		}
 	}
 	env := []string{
+		"ISTIO_VERSION=" + istioVersion,
 		"CI_MERGE_REQUEST_DIFF_BASE_SHA=" + pr.commitID("base"),
 		"CI_MERGE_REQUEST_TARGET_BRANCH_SHA=" + targetCommit,
 		"CI_MERGE_REQUEST_LABELS=" + strings.Join(pr.labels, ","),

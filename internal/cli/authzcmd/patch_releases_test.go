@@ -37,10 +37,10 @@ func TestZtunnelPatchReleases(t *testing.T) {
 				{"1.32.0", mesh, check + "1.32.0", exitDenied, "DENY"},
 				{"1.32.2", mesh, check + "1.32.2", exitOK, "ALLOW"},
 				{"1.33.0", mesh, check + "1.33.0", exitOK, "ALLOW"},
-				{"default", mesh, strings.TrimSuffix(check, " --istio "), exitOK, "ALLOW"},
+				{"default", mesh, strings.TrimSuffix(check, " --istio "), exitError, depends},
 				{"added in 1.32.2", addition, diffFiles + " --istio 1.32.2", exitDenied, "DENIED -> ALLOWED"},
 				{"added in 1.32.0", addition, diffFiles + " --istio 1.32.0 --for shop/cart", withoutEffect, "!" + depends},
-				{"added in any release", addition, diffFiles, exitError, "name your release, as in --istio 1.32."},
+				{"added in any release", addition, diffFiles, exitError, "pass --istio"},
 				{"added in 1.32", addition, diffFiles + " --istio 1.32", exitError, depends},
 				{"added in a later release", addition, diffFiles + " --istio 1.33.1", exitDenied, "!" + depends},
 				{"added for one target", addition, diffFiles + " --for shop/cart", exitError, depends},
@@ -68,7 +68,7 @@ func TestEmptySelectorOpensOlderReleases(t *testing.T) {
 	after := filesFromManifests(ambientMesh(), policyYAML("p", "selector: {}, "+rules))
 	runCommandCases(t, []commandCase{
 		{"diff", edit, diffFiles, exitError, "1.32.2 changed how ztunnel enforces the empty selector of shop/p"},
-		{"diff in 1.31", edit, diffFiles + " --istio 1.31", exitError, "--istio 1.31.6"},
+		{"diff in 1.31", edit, diffFiles + " --istio 1.31", exitError, "1.31.6 changed how"},
 		{"diff in 1.31.4", edit, diffFiles + " --istio 1.31.4", exitDenied, "DENIED -> ALLOWED"},
 		{"diff in 1.32.3", edit, diffFiles + " --istio 1.32.3", exitOK, "(proved)"},
 		{"lint", after, "lint m.yaml", exitDenied, "[empty-selector]"},
@@ -101,7 +101,7 @@ func TestEmptySelectorOfPeerAuthentication(t *testing.T) {
 	hiddenEdit := diffSides(ambientMesh()+withSelector+noPlaintext, ambientMesh()+withSelector)
 	noWeb := policyYAML("p", cartSelector+", action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]")
 	runCommandCases(t, []commandCase{
-		{"default", meshWide, check, exitDenied, "DENY"},
+		{"default", meshWide, check, exitError, dependsOnRelease},
 		{"1.31.6", meshWide, check + "1.31.6", exitDenied, "DENY"},
 		{"1.31.5", meshWide, check + "1.31.5", exitOK, "ALLOW"},
 		{"no labels in 1.31.5", withoutLabels, check + "1.31.5", exitOK, "ALLOW"},
@@ -172,8 +172,7 @@ func TestHTTPDenialAtZtunnel(t *testing.T) {
 		{"fixed, lint", fixed, "lint m.yaml --disable path-bypass", exitOK, "!ztunnel"},
 	}
 	for release, isClosed := range map[string]bool{
-		"": true, "1.27": false, "1.30.10": false, "1.31.5": false, "1.31.6": true, "1.32.1": false, "1.32.2": true, "1.33.0": true,
-		"1.31": false, "1.32": true,
+		"1.27": false, "1.30.10": false, "1.31.5": false, "1.31.6": true, "1.32.1": false, "1.32.2": true, "1.33.0": true,
 	} {
 		flag := " --istio=" + release
 		leftoverCase := commandCase{"check in " + release, plain, request + "/items" + flag, exitOK, "ALLOW"}
@@ -201,10 +200,10 @@ func TestAliasesAtZtunnel(t *testing.T) {
 	own := filesFromManifests(base, admitting("corp.example/ns/web/sa/front"))
 	both := admitting("corp.example/ns/web/sa/front, old.example/ns/web/sa/front")
 	runCommandCases(t, []commandCase{
-		{"cluster.local", local, check + "web/front", exitOK, "ALLOW"},
+		{"cluster.local", local, check + "web/front", exitError, dependsOnRelease},
 		{"cluster.local in 1.30.9", local, check + "web/front --istio 1.30.9", exitOK, "ALLOW"},
 		{"cluster.local in 1.30.8", local, check + "web/front --istio 1.30.8", exitDenied, "DENY"},
-		{"alias", own, check + "old.example/ns/web/sa/front", exitOK, "ALLOW"},
+		{"alias", own, check + "old.example/ns/web/sa/front --istio 1.32.1", exitOK, "ALLOW"},
 		{"alias in 1.32.0", own, check + "old.example/ns/web/sa/front --istio 1.32.0", exitDenied, "DENY"},
 
 		{"lint", local, "lint m.yaml", exitDenied, "works only since"},

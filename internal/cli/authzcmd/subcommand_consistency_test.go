@@ -337,6 +337,7 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 
 // dependsOnMissingFact reports whether a port or an address that the command line lacks decides r.
 func dependsOnMissingFact(r *checkResult) bool {
-	namesFact := strings.HasSuffix(r.Reason, "'s address") || strings.HasSuffix(r.Reason, " the port")
+	namesFact := strings.HasSuffix(r.Reason, "'s address") || strings.HasSuffix(r.Reason, " the port") ||
+		r.Reason == dependsOnRelease
 	return strings.HasPrefix(r.Reason, "the decision depends on the ") && namesFact
 }
