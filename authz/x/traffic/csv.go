@@ -93,6 +93,10 @@ func (p *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 			p.logReader.recordJSONFieldNames()
 			return nil
 		}
+		if errors.Is(err, io.ErrUnexpectedEOF) {
+			p.logReader.Stats.TruncatedFiles = append(p.logReader.Stats.TruncatedFiles, name)
+			return nil
+		}
 		line, _ := 0, 0
 		if len(row) > 0 {
 			line, _ = rows.FieldPos(0)

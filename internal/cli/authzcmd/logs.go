@@ -73,6 +73,9 @@ func noLogEntriesError(s *traffic.ReadStats) error {
 	if s.LineCount == 0 && len(s.ObservedTimeRanges) > 0 {
 		return errors.New("no calls were observed")
 	}
+	if s.LineCount == 0 && len(s.TruncatedFiles) > 0 {
+		return fmt.Errorf("%s is truncated before its first entry", s.TruncatedFiles[0])
+	}
 	if s.LineCount == 0 {
 		return errors.New("the log is empty")
 	}
