@@ -5,6 +5,12 @@ import (
 	"strings"
 )
 
+// MaxTokenBytes is the length of the longest token that is parsed. Parsing can
+// allocate 80 times a token's size before its signature is checked, and net/http
+// accepts headers of 1 MB. The limit is about twice the proxy's default for all
+// headers together.
+const MaxTokenBytes = 128 << 10
+
 // Whitespace holds the characters that Envoy's base64 decoder skips.
 const Whitespace = " \t\r\n\v\f"
 

@@ -69,6 +69,9 @@ func (t *VerifiedToken) PayloadJSON() []byte {
 func (p *Provider) verifyToken(
 	v *verification, f *extractedToken, audiences jwtrule.Audiences,
 ) (*VerifiedToken, Status) {
+	if len(f.rawToken) > jwtrule.MaxTokenBytes {
+		return nil, StatusTooLarge // before each provider hashes and copies it
+	}
 	cache := v.filter.cache
 	a := cache.tokens.get(p.id, f.rawToken)
 	if counters := v.filter.counters; counters != nil {

@@ -39,6 +39,9 @@ const (
 	StatusNoValidKeys     Status = 31
 	StatusUnknownKey      Status = 32
 	StatusJWKSFetchFailed Status = 40
+
+	// StatusTooLarge is beyond the values of Envoy, which has no such limit.
+	StatusTooLarge Status = 100
 )
 
 // statusMessages holds Envoy's message for each status. The message is sent as
@@ -75,6 +78,7 @@ var statusMessages = [...]string{
 	StatusNoValidKeys:        "Jwks doesn't have any valid public key",
 	StatusUnknownKey:         "Jwks doesn't have key to match kid or alg from Jwt",
 	StatusJWKSFetchFailed:    "Jwks remote fetch is failed",
+	StatusTooLarge:           "Jwt is larger than 128 KiB",
 }
 
 // String returns Envoy's message for s.

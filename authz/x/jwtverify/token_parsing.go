@@ -37,6 +37,9 @@ type registeredClaims struct {
 // parseToken parses a JWT without verifying it. It follows Envoy's parser, so
 // that a malformed token gets the same status.
 func parseToken(text string) (*parsedToken, Status) {
+	if len(text) > jwtrule.MaxTokenBytes {
+		return nil, StatusTooLarge
+	}
 	first, rest, _ := strings.Cut(text, ".")
 	second, third, _ := strings.Cut(rest, ".")
 	if first == "" || second == "" || third == "" || strings.Contains(third, ".") {

@@ -2,7 +2,10 @@ package jwtverify
 
 import (
 	"encoding/base64"
+	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
 )
 
 // TestMalformedSegmentsHaveDistinctStatuses verifies that each malformed
@@ -24,6 +27,17 @@ func TestMalformedSegmentsHaveDistinctStatuses(t *testing.T) {
 		if _, got := parseToken(text); got != want {
 			t.Errorf("parseToken(%s) status = %v, want %v", text, got, want)
 		}
+	}
+}
+
+func TestTokenSizeLimit(t *testing.T) {
+	const start = "eyJhbGciOiJSUzI1NiJ9.e30."
+	longest := start + strings.Repeat("A", jwtrule.MaxTokenBytes-len(start))
+	if _, got := parseToken(longest); got != StatusValid {
+		t.Errorf("status at the limit = %v, want %v", got, StatusValid)
+	}
+	if _, got := parseToken(longest + "A"); got != StatusTooLarge {
+		t.Errorf("status beyond the limit = %v, want %v", got, StatusTooLarge)
 	}
 }
 
