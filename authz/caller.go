@@ -25,7 +25,7 @@ type Caller struct {
 // httpauthz or an interceptor of package grpcauthz has allowed. Pass the context of the
 // HTTP request, the unary call or the stream. For any other context, the result is zero.
 //
-// Each call decodes the token's claims again, so keep the result if you need it twice.
+// Each call returns a new copy of a verified token's claims, which you may change.
 func CallerFromContext(ctx context.Context) Caller {
 	var caller Caller
 	c, ok := ctx.Value(setup.CallerKey{}).(*setup.Caller)

@@ -1,12 +1,8 @@
 package authn
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"log/slog"
-	"math"
-	"strings"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz"
@@ -107,7 +103,7 @@ func (c *call) run(f *filter, sent *authz.Request) bool {
 }
 
 func (c *call) Accept(_ *jwtverify.Provider, t *jwtverify.VerifiedToken) {
-	c.View.Token = token{t}
+	c.View.Token = t
 	c.View.Payload = t.Payload
 }
 
@@ -120,37 +116,4 @@ func (c *call) Wait(done <-chan struct{}) bool {
 	case <-c.ctx.Done():
 		return false
 	}
-}
-
-// A token implements [setup.ClaimSource].
-type token struct{ *jwtverify.VerifiedToken }
-
-func (t token) Claims() map[string]any {
-	d := json.NewDecoder(bytes.NewReader(t.PayloadJSON()))
-	d.UseNumber()
-	var claims map[string]any
-	_ = d.Decode(&claims) // The filter has parsed it, and is stricter.
-	convertNumbers(claims)
-	return claims
-}
-
-// convertNumbers returns v with each number as a float64, unless it is an integer that
-// might be rounded. It changes lists and objects in place.
-func convertNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		n, _ := v.Float64()
-		if isInteger := !strings.ContainsAny(string(v), ".eE"); !isInteger || math.Abs(n) < 1<<53 {
-			return n
-		}
-	case []any:
-		for i := range v {
-			v[i] = convertNumbers(v[i])
-		}
-	case map[string]any:
-		for name := range v {
-			v[name] = convertNumbers(v[name])
-		}
-	}
-	return v
 }

@@ -1,6 +1,7 @@
 package jwtverify
 
 import (
+	"encoding/json"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -36,7 +37,7 @@ func (c *Cache) warnShortSecret(issuer string, keys *KeySet) {
 }
 
 // maxTokenCacheBytes limits the size of the cache of verified tokens. It is
-// enough for about 2,000 tokens of typical size.
+// enough for several hundred tokens with 20 claims.
 const maxTokenCacheBytes = 8 << 20
 
 // A tokenCache caches verified JWTs and evicts those that have not been used
@@ -44,8 +45,8 @@ const maxTokenCacheBytes = 8 << 20
 //
 // Entries are added to a current map. When that map reaches half of
 // maxTokenCacheBytes, it becomes the previous map, and the old previous map is
-// discarded. A token that is found in the previous map is added to the current
-// map again.
+// discarded. A token that is found in the previous map is moved to the current
+// map.
 type tokenCache struct {
 	mu                                    sync.RWMutex
 	currentGeneration, previousGeneration map[tokenCacheKey]*VerifiedToken
@@ -78,8 +79,37 @@ func (c *tokenCache) put(provider uint64, a *VerifiedToken) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := tokenCacheKey{provider, a.rawToken}
-	if _, known := c.currentGeneration[k]; known {
-		c.currentGeneration[k] = a
+	c.remove(k)
+	c.add(k, a)
+}
+
+// grow counts n further bytes for a, which may have left the cache by now.
+func (c *tokenCache) grow(provider uint64, a *VerifiedToken, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	k := tokenCacheKey{provider, a.rawToken}
+	if c.currentGeneration[k] != a && c.previousGeneration[k] != a {
+		a.sizeBytes += n
+		return
+	}
+	c.remove(k)
+	a.sizeBytes += n
+	c.add(k, a)
+}
+
+// remove removes the token with the key k, if there is one. c.mu must be held.
+func (c *tokenCache) remove(k tokenCacheKey) {
+	if a := c.currentGeneration[k]; a != nil {
+		c.currentBytes -= a.sizeBytes
+	}
+	delete(c.currentGeneration, k)
+	delete(c.previousGeneration, k)
+}
+
+// add adds a under the new key k, unless it alone would overfill a map. c.mu must
+// be held.
+func (c *tokenCache) add(k tokenCacheKey, a *VerifiedToken) {
+	if a.sizeBytes > maxTokenCacheBytes/2 {
 		return
 	}
 	if c.currentGeneration == nil || c.currentBytes+a.sizeBytes > maxTokenCacheBytes/2 {
@@ -113,6 +143,35 @@ func estimateValueSize(v *structpb.Value) int {
 	case *structpb.Value_StructValue:
 		for k, e := range v.StructValue.GetFields() {
 			n += len(k) + estimateValueSize(e)
+		}
+	}
+	return n
+}
+
+// These are the approximate overheads of decoded claims. A map has room for at least
+// eight members, and may have twice as many slots as members.
+const (
+	objectOverheadBytes = 336
+	memberOverheadBytes = 48
+	claimOverheadBytes  = 48
+)
+
+// estimateClaimSize is like estimateValueSize for a value that package json has decoded.
+func estimateClaimSize(v any) int {
+	n := claimOverheadBytes
+	switch v := v.(type) {
+	case string:
+		n += len(v)
+	case json.Number:
+		n += len(v)
+	case []any:
+		for _, element := range v {
+			n += estimateClaimSize(element)
+		}
+	case map[string]any:
+		n += objectOverheadBytes
+		for name, member := range v {
+			n += memberOverheadBytes + len(name) + estimateClaimSize(member)
 		}
 	}
 	return n

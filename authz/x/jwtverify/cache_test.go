@@ -3,6 +3,7 @@ package jwtverify
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
@@ -89,5 +90,56 @@ func TestTokenCacheSizeLimit(t *testing.T) {
 	}
 	if c.get(1, "1") != nil {
 		t.Error("an unused token is still cached, want it evicted")
+	}
+}
+
+func TestTokenCacheCountsDecodedClaims(t *testing.T) {
+	issuer := testissuer.Shared()
+	p := &Provider{LocalKeys: testutil.Must(ParseJWKS([]byte(issuer.JWKS(t, "HS256"))))}
+	f := NewFilter([]*Provider{p}, NewCache(slog.Default()), nil)
+	const textBytes = 50_000
+	var all []*VerifiedToken
+	for i := range 200 {
+		text := issuer.Sign(t, "HS256", fmt.Sprintf(`{"n": %d, "a": {"b": ["%0*d"]}}`, i, textBytes, 0))
+		found := &extractedToken{&tokenLocation{anyIssuer: true}, text, false}
+		token, _ := p.verifyToken(&verification{filter: f}, found, nil)
+		all = append(all, token)
+	}
+
+	// By now, some tokens are in the current map, some in the previous one, and some in neither.
+	cache := &f.cache.tokens
+	for i, token := range slices.Backward(all) {
+		before := token.sizeBytes
+		token.Claims()
+		token.Claims()
+		if added := token.sizeBytes - before; added < textBytes || added >= 2*textBytes {
+			t.Fatalf("token %d: its claims add %d bytes, want their %d counted once", i, added, textBytes)
+		}
+		current := totalSize(cache.currentGeneration)
+		if current != cache.currentBytes {
+			t.Fatalf("token %d: the cache counts %d bytes, want %d", i, cache.currentBytes, current)
+		}
+		if total := current + totalSize(cache.previousGeneration); total > maxTokenCacheBytes {
+			t.Fatalf("token %d: the cache holds %d bytes, want at most %d", i, total, maxTokenCacheBytes)
+		}
+	}
+}
+
+func totalSize(generation map[tokenCacheKey]*VerifiedToken) (n int) {
+	for _, token := range generation {
+		n += token.sizeBytes
+	}
+	return n
+}
+
+func TestTokenCacheSkipsOversizedToken(t *testing.T) {
+	var c tokenCache
+	c.put(1, &VerifiedToken{rawToken: "small", sizeBytes: 1})
+	c.put(1, &VerifiedToken{rawToken: "large", sizeBytes: maxTokenCacheBytes})
+	if c.get(1, "large") != nil {
+		t.Error("the large token is cached, want it left out")
+	}
+	if c.get(1, "small") == nil {
+		t.Error("the small token was evicted, want it kept")
 	}
 }

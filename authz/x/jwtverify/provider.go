@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/types/known/structpb"
@@ -53,13 +54,14 @@ type VerifiedToken struct {
 	rawToken      string
 	verifyingKeys *KeySet
 	invalidHeader string // header with an illegal value, if any
-	sizeBytes     int
-}
 
-// PayloadJSON returns the token's payload as the issuer wrote it.
-func (t *VerifiedToken) PayloadJSON() []byte {
-	payload, _ := jwtrule.DecodeSegment(strings.Split(t.rawToken, ".")[1])
-	return payload
+	// cache holds the token, or has held it, for the provider with this ID.
+	cache      *tokenCache
+	providerID uint64
+	sizeBytes  int // guarded by cache.mu once the token is in the cache
+
+	// decodedClaims is nil until Claims is first called.
+	decodedClaims atomic.Pointer[map[string]any]
 }
 
 // verifyToken verifies the extracted token f for the request that v describes,
@@ -123,6 +125,8 @@ func (p *Provider) verifyToken(
 		cache.warnShortSecret(p.Issuer, set)
 	}
 	a = p.newVerifiedToken(t, set)
+	a.cache = &cache.tokens
+	a.providerID = p.id
 	cache.tokens.put(p.id, a)
 	return a, StatusValid
 }

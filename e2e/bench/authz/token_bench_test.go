@@ -124,10 +124,14 @@ func (in *tokenInput) request() *authz.Request {
 	return r
 }
 
+// hasSubject reads a claim, as most handlers do.
+func hasSubject(ctx context.Context) bool { return authz.CallerFromContext(ctx).Claims["sub"] != nil }
+
 func (in *tokenInput) middleware(o httpauthz.Options) func() bool {
 	o.Log = quietLog
 	served := false
-	handler := o.Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true }), in.chain)
+	application := func(_ http.ResponseWriter, r *http.Request) { served = hasSubject(r.Context()) }
+	handler := o.Middleware(http.HandlerFunc(application), in.chain)
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, tokenPath, nil)
 	r.Header = in.header()
 	r.TLS = new(clientTLS())
@@ -148,9 +152,10 @@ func (in *tokenInput) interceptor() func() bool {
 		&peer.Peer{Addr: address, LocalAddr: address, AuthInfo: credentials.TLSInfo{State: clientTLS()}})
 	intercept := grpcauthz.Options{Log: quietLog}.UnaryServerInterceptor(in.chain)
 	info := &grpc.UnaryServerInfo{FullMethod: tokenPath}
+	application := func(ctx context.Context, _ any) (any, error) { return hasSubject(ctx), nil }
 	return func() bool {
-		_, err := intercept(ctx, nil, info, func(context.Context, any) (any, error) { return nil, nil })
-		return err == nil
+		served, err := intercept(ctx, nil, info, application)
+		return err == nil && served.(bool)
 	}
 }
 

@@ -42,7 +42,7 @@ func (r *Report) CheckTokenTargets() ([]TargetResult, error) {
 	var results []TargetResult
 	for _, t := range []PerformanceTarget{
 		{"`Decide`", "Token/via=decide", cpuSecondsUnit, halfOfCedar, "< half of cedar-go's time"},
-		{"HTTP middleware, for a known token", "Token/via=middleware", cpuSecondsUnit, 10e-6, "at most 10 µs"},
+		{"HTTP middleware, for a known token whose handler reads a claim", "Token/via=middleware", cpuSecondsUnit, 20e-6, "at most 20 µs"},
 	} {
 		got := medians[t.Benchmark][t.Unit]
 		results = append(results, TargetResult{t, got, got <= t.Limit})
@@ -63,15 +63,16 @@ func (r *Report) tokenSection() (string, error) {
 	fmt.Fprintf(&b, `%s
 The request has an RS256 token with 20 claims. Five ALLOW policies test its method, path, principal, issuer and groups,
 and one DENY policy tests its groups. A RequestAuthentication checks the issuer and the audience, and copies a claim to
-a header; cedar-go does none of that. The first request with a token also pays for its signature.
+a header; cedar-go does none of that. Behind the middleware and the interceptor, the handler reads a claim with
+%s. The first request with a token also pays for its signature, and for decoding its claims.
 
 Measured at commit %s on %s; %s, initial load average %s.
 To measure only this section, run %s.
 
 | Interface | CPU time | Ratio to cedar-go | Allocations |
 |---|---|---|---|
-`, tokenHeading, cmp.Or(r.Machine.Commit, "(unknown)"), r.Machine.CPUModel, r.Machine.StartTime.Format(time.DateOnly),
-		r.Machine.LoadAverage, "`make bench-authz ARGS=-tokens`")
+`, tokenHeading, "`CallerFromContext`", cmp.Or(r.Machine.Commit, "(unknown)"), r.Machine.CPUModel,
+		r.Machine.StartTime.Format(time.DateOnly), r.Machine.LoadAverage, "`make bench-authz ARGS=-tokens`")
 	cedar := medians["Token/via=cedar"][cpuSecondsUnit]
 	for _, row := range tokenRows {
 		units := medians["Token/via="+row.name]
