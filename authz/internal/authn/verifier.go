@@ -57,7 +57,8 @@ func (v *Verifier) Rules() *Rules { return v.rules }
 // only if a token needs keys that are being fetched, and no longer than ctx lasts.
 //
 // Without a filter at the waypoint, the claims are unknown to its policies. Without one
-// at the pod, its policies see the waypoint's, as they see the client's identity.
+// at the pod, its policies see the waypoint's, as they see the client's identity. The same
+// holds if the pod's filter finds no token; see [setup.Authentication].WithoutToken.
 func (v *Verifier) Verify(ctx context.Context, r *authz.Request) *setup.Authentication {
 	sent := setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers}
 	c := &call{Request: NewRequest(&sent, v.rules.ClaimHeaders), ctx: ctx}
@@ -69,6 +70,10 @@ func (v *Verifier) Verify(ctx context.Context, r *authz.Request) *setup.Authenti
 		c.run(v.atPod, r)
 	}
 	a.AtPod = c.View
+	if a.AtWaypoint.Token != nil && a.AtPod.Token == nil {
+		a.WithoutToken = new(a.AtPod)
+		a.AtPod = a.AtWaypoint
+	}
 	return a
 }
 

@@ -58,11 +58,8 @@ func (p *Policies) authenticateRequest(ctx context.Context, chain authz.Chain, r
 		}
 		setup.AddAuthentication(r, mesh, a)
 		d.Forwarded = append(d.Forwarded, &a.AtPod)
-		// The waypoint's token is the caller's too, even if the pod's filter does not see it.
-		for _, token := range [...]setup.ClaimSource{a.AtWaypoint.Token, a.AtPod.Token} {
-			if token != nil {
-				d.caller.Token = token
-			}
+		if a.AtPod.Token != nil {
+			d.caller.Token = a.AtPod.Token
 		}
 	}
 	if d.Forwarded == nil && given != nil {

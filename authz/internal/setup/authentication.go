@@ -71,6 +71,11 @@ type Authentication struct {
 	// AtWaypoint is the request that policies with targetRefs see. AtPod is the one that
 	// the other policies and the handler see.
 	AtWaypoint, AtPod View
+	// WithoutToken is set if only the waypoint's filter has found a token. AtPod then equals
+	// AtWaypoint, and this is the request as the pod's filter leaves it. The policies without
+	// targetRefs must allow both. A ban thus keeps applying to the token that the handler
+	// gets, and that token cannot stand in for the one that the pod's rules ask for.
+	WithoutToken *View
 
 	mesh *Mesh
 	next *Authentication // of another mesh
@@ -134,6 +139,31 @@ func AddAuthentication(r authenticated, mesh *Mesh, a *Authentication) {
 	a.mesh = mesh
 	a.next = l.first
 	l.first = a
+}
+
+// HasSecondView reports whether one of the results in r has a WithoutToken.
+func HasSecondView(r authenticated) bool {
+	for a := r.authentications().first; a != nil; a = a.next {
+		if a.WithoutToken != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// UseSecondView makes the policies without targetRefs see r as WithoutToken says. It does
+// not affect earlier copies of r.
+func UseSecondView(r authenticated) {
+	l := r.authentications()
+	results := l.first
+	l.first = nil
+	for a := results; a != nil; a = a.next {
+		second := *a
+		if a.WithoutToken != nil {
+			second.AtPod = *a.WithoutToken
+		}
+		AddAuthentication(r, a.mesh, &second)
+	}
 }
 
 // CopyAuthentications gives to the results of from.
