@@ -91,6 +91,9 @@ func TestInterceptorsVerifyTokens(t *testing.T) {
 		HTTPClient: keys.Client(),
 		Identity:   func(context.Context) (string, error) { return client, nil },
 	}
+	if err := o.CheckKeys(t.Context(), policies); err != nil {
+		t.Errorf("CheckKeys() = %v, want nil", err)
+	}
 	checkContext := func(ctx context.Context) {
 		lines, _ := metadata.FromIncomingContext(ctx)
 		caller := authz.CallerFromContext(ctx)

@@ -31,7 +31,7 @@ func TestDefaultsOpenNothing(t *testing.T) {
 	const otherWaypoint = "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: open, namespace: blog}\n" +
 		"spec: {targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}], rules: [{}]}\n"
 	const roleHeader = "---\napiVersion: security.istio.io/v1\nkind: RequestAuthentication\nmetadata: {name: login, namespace: shop}\n" +
-		`spec: {targetRefs: [{kind: Service, group: "", name: cart}], jwtRules: [{issuer: a, jwksUri: "https://login.example/keys", ` +
+		`spec: {targetRefs: [{kind: Service, group: "", name: cart}], jwtRules: [{issuer: a, jwks: '{"keys": [{"kty": "oct", "k": "YQ"}]}', ` +
 		"outputClaimToHeaders: [{header: x-role, claim: role}]}]}\n"
 	for _, c := range []struct {
 		name, policies, client, strip string

@@ -37,7 +37,8 @@ type issuerSimulation struct {
 	log     testutil.Buffer
 	keys    atomic.Value // an http.HandlerFunc
 	fetches atomic.Int32
-	server  http.Handler
+	chain   authz.Chain
+	server  http.Handler // nil until start is called
 }
 
 func simulateIssuer(t *testing.T, rules string, test func(*testing.T, *issuerSimulation)) {
@@ -55,9 +56,16 @@ func simulateIssuer(t *testing.T, rules string, test func(*testing.T, *issuerSim
 		})
 		s.publish("HS256")
 		s.options = httpauthz.Options{HTTPClient: httptest.NewTestServer(t, mux).Client(), Log: s.log.Logger()}
-		s.server = s.options.Middleware(echoPathHandler, allowAllWith(t, rules))
+		s.chain = allowAllWith(t, rules)
 		test(t, s)
 	})
+}
+
+// start starts the server unless it runs already, so that a test can first prepare the issuer.
+func (s *issuerSimulation) start() {
+	if s.server == nil {
+		s.server = s.options.Middleware(echoPathHandler, s.chain)
+	}
 }
 
 func allowAllWith(t *testing.T, rules string) authz.Chain {
@@ -85,6 +93,7 @@ func (s *issuerSimulation) token(alg string, headers ...string) string {
 // check requires a request with token to get the given status after the given time.
 func (s *issuerSimulation) check(token string, want int, wantDelay time.Duration) {
 	s.t.Helper()
+	s.start()
 	w := httptest.NewRecorder()
 	start := time.Now()
 	s.server.ServeHTTP(w, requestWithToken("/", token))
@@ -106,7 +115,7 @@ func TestKeysRotateAndIssuerGoesAway(t *testing.T) {
 		simulateIssuer(t, rule, func(t *testing.T, s *issuerSimulation) {
 			old, rotated := s.token("HS256"), s.token("ES256")
 			s.check("", 200, 0)
-			s.checkFetches(0)
+			s.checkFetches(1)
 			s.check(old, 200, 0)
 			s.check(rotated, 401, 0)
 
@@ -184,6 +193,7 @@ func TestHangingIssuerDelaysOnlyTokensWithoutKeys(t *testing.T) {
 	simulateIssuer(t, rules, func(t *testing.T, s *issuerSimulation) {
 		token := s.token("HS256")
 		s.hang()
+		s.start()
 		var waiting sync.WaitGroup
 		for range 20 {
 			waiting.Go(func() { s.check(token, 401, 2*time.Second) })
@@ -231,6 +241,9 @@ func TestForgedKeyIDsDoNotFloodIssuer(t *testing.T) {
 			if isDown {
 				s.respond(http.NotFound)
 			}
+			s.start()
+			s.checkFetches(1)
+			s.fetches.Store(0)
 			for i := range 1200 { // two minutes
 				s.check(s.token("HS256", "kid", fmt.Sprint(i)), 401, 0)
 				time.Sleep(100 * time.Millisecond)
@@ -323,11 +336,12 @@ func TestLogHasNoCredentialOfKeyURL(t *testing.T) {
 		},
 		"malformed URL": func(s *issuerSimulation) {
 			noHost := strings.Replace(rule, "https://HIDDEN", "https:HIDDEN", 1) // istiod's webhook accepts it
-			s.server = s.options.Middleware(echoPathHandler, allowAllWith(s.t, noHost))
+			s.chain = allowAllWith(s.t, noHost)
 		},
 	} {
 		simulateIssuer(t, rule, func(t *testing.T, s *issuerSimulation) {
 			prepare(s)
+			s.start()
 			token := s.token("HS256")
 			w := httptest.NewRecorder()
 			s.server.ServeHTTP(w, requestWithToken("/?access_token="+token, ""))
@@ -335,6 +349,7 @@ func TestLogHasNoCredentialOfKeyURL(t *testing.T) {
 			if w.Code != http.StatusUnauthorized || s.log.Count("level=WARN") != 1 {
 				t.Errorf("%s: got status %d, want 401 and one warning:\n%s", name, w.Code, log)
 			}
+			log += fmt.Sprint(s.options.CheckKeys(t.Context(), s.chain))
 			if strings.Contains(log, "HIDDEN") || strings.Contains(log, strings.Split(token, ".")[2]) {
 				t.Errorf("%s: the log has a credential:\n%s", name, log)
 			}

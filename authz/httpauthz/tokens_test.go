@@ -162,7 +162,7 @@ func TestEachProxyHasItsOwnRules(t *testing.T) {
 
 func TestRulesThatRejectEveryTokenAreLoggedAtStart(t *testing.T) {
 	noToken := func(*http.Request) (map[string]any, error) { return nil, nil }
-	const required = `{issuer: "https://a.example", presence: REQUIRED}, {issuer: "https://b.example"}`
+	required := inlineRule(t, "a", ", presence: REQUIRED") + ", " + inlineRule(t, "b", "")
 	for _, c := range []struct {
 		rules   string
 		options httpauthz.Options

@@ -19,9 +19,9 @@ func (a *application) proxies() [2]*manifest.Target {
 }
 
 // useAuthentications makes mesh apply the RequestAuthentications of a, if it has any.
-func (a *application) useAuthentications(mesh *setup.Mesh, verifiers *authn.Verifiers) (err error) {
+func (a *application) useAuthentications(mesh *setup.Mesh) (err error) {
 	proxies := a.proxies()
-	rules := &authn.Rules{Verifiers: verifiers}
+	rules := &authn.Rules{}
 	if rules.AtWaypoint, err = jwtFilterCompiler(a.set, proxies[0]); err != nil {
 		return err
 	}
@@ -31,7 +31,6 @@ func (a *application) useAuthentications(mesh *setup.Mesh, verifiers *authn.Veri
 
 	claims := newClaimsAuthenticator(a.set, proxies[:])
 	if claims == nil {
-		verifiers.Clear() // A reload may have removed the last rule.
 		return nil
 	}
 	rules.ClaimHeaders = claims.claimHeaders

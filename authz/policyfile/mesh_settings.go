@@ -34,11 +34,12 @@ func (a *application) useMesh(positions map[setup.Rule]setup.Position, shared *s
 	}
 	mesh := &setup.Mesh{
 		TrustDomains:    a.knownTrustDomains(),
+		Verifiers:       &shared.verifiers,
 		Policies:        policies,
 		MissingFacts:    &shared.missingFacts,
 		HasClaimsOption: &shared.hasClaimsOption,
 	}
-	if err := a.useAuthentications(mesh, &shared.verifiers); err != nil {
+	if err := a.useAuthentications(mesh); err != nil {
 		return err
 	}
 	for _, stage := range a.chain {

@@ -49,7 +49,8 @@ type issuer struct {
 	fetcher *fetcher
 }
 
-// setKeys gives p its keys. As in istiod, jwks takes precedence over jwksUri.
+// setKeys gives p its keys. As in istiod, jwks takes precedence over jwksUri. It starts
+// to fetch keys that none of the previous verifiers has.
 func (v *Verifier) setKeys(p Provider, previous []*Verifier) (err error) {
 	if v.rules.Keys != nil {
 		p.LocalKeys = v.rules.Keys
@@ -70,10 +71,14 @@ func (v *Verifier) setKeys(p Provider, previous []*Verifier) (err error) {
 	for _, old := range previous {
 		i = cmp.Or(i, old.issuers[at])
 	}
-	if i == nil {
+	isNew := i == nil
+	if isNew {
 		i = newIssuer(&fetcher{keyLocation: at, client: v.client, log: v.log})
 	}
 	i.fetcher.timeout.Store(int64(cmp.Or(max(p.Timeout, 0), defaultTimeout)))
+	if isNew {
+		i.keys.Prefetch()
+	}
 	v.issuers[at] = i
 	p.RemoteKeys = i.keys
 	return nil
@@ -95,26 +100,35 @@ func newIssuer(f *fetcher) *issuer {
 // A fetcher fetches the keys at one location, one call at a time.
 type fetcher struct {
 	keyLocation
-	client    Client
-	log       *slog.Logger
-	timeout   atomic.Int64 // a time.Duration, which a reload may change
-	isFailing bool
+	client     Client
+	log        *slog.Logger
+	timeout    atomic.Int64          // a time.Duration, which a reload may change
+	failure    atomic.Pointer[error] // of the last fetch, or nil
+	hasHadKeys bool
 }
 
 // fetch returns the keys, and logs the start and the end of an outage.
 func (f *fetcher) fetch() (*jwtverify.KeySet, error) {
 	keys, err := f.fetchKeys()
+	var failure *error
+	if err != nil {
+		failure = &err
+	}
+	wasFailing := f.failure.Swap(failure) != nil
+
 	name := slog.String("issuer", redact.URL(f.issuer))
 	switch {
-	case err != nil && !f.isFailing:
+	case err != nil && !wasFailing:
 		f.log.Warn("cannot fetch an issuer's keys; its tokens are rejected unless their key is already known",
 			name, slog.Any("error", err))
-	case err == nil && f.isFailing:
+	case err == nil && wasFailing:
 		f.log.Info("fetched an issuer's keys again", name)
 	}
-	f.isFailing = err != nil
-	if errors.Is(err, jwtverify.ErrNoValidKey) {
+
+	f.hasHadKeys = f.hasHadKeys || err == nil
+	if f.hasHadKeys && errors.Is(err, jwtverify.ErrNoValidKey) {
 		// This is no outage. The issuer has withdrawn its keys, and istiod would pass that on.
+		// One that has never had any may still be starting, so that is retried soon.
 		return &jwtverify.KeySet{}, nil
 	}
 	return keys, err

@@ -18,6 +18,7 @@ type Verifier struct {
 	log               *slog.Logger
 	atWaypoint, atPod *filter // nil without rules
 	issuers           map[keyLocation]*issuer
+	keyChecks         []keyCheck // for the rules whose keys can be missing
 }
 
 type filter struct {
@@ -38,9 +39,11 @@ func newVerifier(rules *Rules, client Client, log *slog.Logger, previous []*Veri
 			for _, note := range p.Notes {
 				log.Warn("a JWT rule is not applied exactly as written", "rule", p.Name, "note", note)
 			}
-			if err := v.setKeys(p, previous); err != nil {
+			err := v.setKeys(p, previous)
+			if err != nil {
 				log.Warn("a JWT rule has no keys, so its tokens are rejected", "rule", p.Name, "error", err)
 			}
+			v.addKeyCheck(p, err)
 			providers = append(providers, p.Provider)
 		}
 		return &filter{jwtverify.NewFilter(providers, cache, nil), f.Requirement}

@@ -3,6 +3,7 @@ package guard
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -82,22 +83,27 @@ func (p *Policies) verifier(chain authz.Chain, rules *authn.Rules) *authn.Verifi
 	if i := slices.IndexFunc(previous, hasRules); i >= 0 {
 		return previous[i]
 	}
+	log := cmp.Or(p.log, slog.Default())
 	var current []*authn.Verifier
 	for mesh := range serveropts.Meshes(chain) {
 		if r := authn.RulesOf(mesh); r != nil {
-			current = append(current, r.Verifier(p.client, cmp.Or(p.log, slog.Default()), previous))
+			current = append(current, authn.VerifiersOf(mesh).Verifier(r, p.client, log, previous))
 		}
 	}
 	p.verifiers.Store(&current)
 	return current[slices.IndexFunc(current, hasRules)]
 }
 
-// prepareTokens logs the problems of the RequestAuthentications of chain, which is newly loaded.
+// prepareTokens starts to fetch the keys for the RequestAuthentications of chain, which is newly
+// loaded, and logs their problems.
 func (p *Policies) prepareTokens(ctx context.Context, chain authz.Chain) {
 	hasRules := false
 	for mesh := range serveropts.Meshes(chain) {
 		rules := authn.RulesOf(mesh)
 		if rules == nil {
+			if p.verifiesTokens() {
+				authn.VerifiersOf(mesh).Register(p.client, cmp.Or(p.log, slog.Default()))
+			}
 			continue
 		}
 		hasRules = true
@@ -112,6 +118,23 @@ func (p *Policies) prepareTokens(ctx context.Context, chain authz.Chain) {
 	if !hasRules {
 		p.verifiers.Store(nil) // stops the renewal of their keys
 	}
+}
+
+// CheckKeys returns an error for each JWT rule of source that has no usable keys for the servers
+// that fetch keys with client. Nil arguments mean the same as for [NewPolicies].
+func CheckKeys(ctx context.Context, source Source, log *slog.Logger, client *http.Client) error {
+	if source == nil {
+		return nil
+	}
+	log = cmp.Or(log, slog.Default())
+	var errs []error
+	for mesh := range serveropts.Meshes(source.Current()) {
+		if rules := authn.RulesOf(mesh); rules != nil {
+			v := authn.VerifiersOf(mesh).Verifier(rules, keyClient{client}, log, nil)
+			errs = append(errs, v.CheckKeys(ctx))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // HasCaller reports whether an allowed request has an identity or a token.

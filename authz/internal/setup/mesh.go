@@ -15,6 +15,8 @@ type Mesh struct {
 	// JWTRules is the *authn.Rules with which a server verifies tokens itself, or nil. That
 	// package imports this one.
 	JWTRules any
+	// Verifiers is the *authn.Verifiers that all loads of one watcher share.
+	Verifiers any
 	// ClaimHeaders lists, in lowercase, the headers that a proxy fills from a token.
 	ClaimHeaders []string
 

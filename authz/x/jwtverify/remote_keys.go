@@ -23,8 +23,10 @@ type KeySource struct {
 	// Keys are fetched again at the age RenewAfter, while requests keep using
 	// them. If that keeps failing, they are valid until the age ExpireAfter.
 	RenewAfter, ExpireAfter time.Duration
-	// RetryDelay is the minimum time between a failed fetch and the next one. It
-	// doubles with each further failure, up to MaxRetryDelay.
+	// RetryDelay is the time between a failed fetch and the next one. It doubles
+	// with each further failure, up to MaxRetryDelay. A failure that no request has
+	// met delays only the timer, so that a server which starts before its issuer
+	// still accepts the first token.
 	RetryDelay, MaxRetryDelay time.Duration
 	// InBackground renews the keys and repeats a failed fetch on a timer, instead
 	// of when a request needs them.
@@ -50,10 +52,14 @@ type RemoteKeys struct {
 	mu sync.Mutex
 	// fetchDone is closed when the fetch in flight ends. It is nil if no fetch
 	// is in flight.
-	fetchDone         chan struct{}
-	earliestNextFetch time.Time
-	retryDelay        time.Duration // after the last fetch, or 0 if it succeeded
-	timer             *time.Timer   // nil until a fetch is scheduled
+	fetchDone chan struct{}
+	// isWanted is true if a request has asked for a fetch since the last one ended.
+	isWanted                        bool
+	lastFetchEnd, earliestNextFetch time.Time
+	// timerDelay grows with each failure, and requestDelay with each failure of a
+	// wanted fetch. Both are 0 after a success.
+	timerDelay, requestDelay time.Duration
+	timer                    *time.Timer // nil until a fetch is scheduled
 }
 
 // fetchedKeys is the result of a successful fetch.
@@ -67,7 +73,31 @@ type fetchedKeys struct {
 func NewRemoteKeys(s KeySource) *RemoteKeys { return &RemoteKeys{source: s} }
 
 // Prefetch starts a fetch, and does not wait for it.
-func (k *RemoteKeys) Prefetch() { k.startFetch(time.Now(), nil) }
+func (k *RemoteKeys) Prefetch() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !time.Now().Before(k.earliestNextFetch) {
+		k.ensureFetch(nil)
+	}
+}
+
+// Retry starts a fetch unless the last one ended less than the source's RetryDelay
+// ago, however often fetches have failed. It returns a channel that is closed when
+// the fetch ends, or nil if none is in flight.
+func (k *RemoteKeys) Retry() <-chan struct{} {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if time.Since(k.lastFetchEnd) >= k.source.RetryDelay {
+		k.ensureFetch(nil)
+	}
+	return k.fetchDone
+}
+
+// Usable reports whether k has a key that can verify a token now.
+func (k *RemoteKeys) Usable() bool {
+	l := k.latest.Load()
+	return l != nil && len(l.keys.keys) > 0 && time.Now().Before(l.expiresAt)
+}
 
 // current returns the keys that are valid for the request of v. If there are
 // none, it starts a fetch and waits for it. It returns errAborted if the client
@@ -119,17 +149,25 @@ func (k *RemoteKeys) fetchAndWait(v *verification) error {
 	return nil
 }
 
-// startFetch starts a fetch unless one is already in flight, and returns a
-// channel that is closed when the fetch ends. It returns nil if the delay after
-// a failed fetch has not yet passed. c may be nil.
+// startFetch starts a fetch for a request unless one is already in flight, and
+// returns a channel that is closed when the fetch ends. It returns nil if the delay
+// after a failed fetch has not yet passed. c may be nil.
 func (k *RemoteKeys) startFetch(now time.Time, c Counters) <-chan struct{} {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.fetchDone == nil && !now.Before(k.earliestNextFetch) {
+	k.isWanted = true
+	if !now.Before(k.earliestNextFetch) {
+		k.ensureFetch(c)
+	}
+	return k.fetchDone
+}
+
+// ensureFetch starts a fetch unless one is in flight. k.mu must be held.
+func (k *RemoteKeys) ensureFetch(c Counters) {
+	if k.fetchDone == nil {
 		k.fetchDone = make(chan struct{})
 		go k.runFetch(c)
 	}
-	return k.fetchDone
 }
 
 func (k *RemoteKeys) runFetch(c Counters) {
@@ -144,21 +182,38 @@ func (k *RemoteKeys) runFetch(c Counters) {
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	next := s.RenewAfter
-	if err == nil {
-		k.retryDelay = 0
-	} else {
-		k.retryDelay = max(s.RetryDelay, min(2*k.retryDelay, s.MaxRetryDelay))
-		next = k.retryDelay
-		if !errors.Is(err, ErrNotSent) {
-			k.earliestNextFetch = time.Now().Add(next)
-		}
-	}
+	k.lastFetchEnd = time.Now()
+	k.updateDelays(err)
+	k.isWanted = false
 	if s.InBackground {
+		next := s.RenewAfter
+		if err != nil {
+			next = k.timerDelay
+		}
 		k.scheduleFetch(next)
 	}
 	close(k.fetchDone)
 	k.fetchDone = nil
+}
+
+// updateDelays accounts for a fetch that has just ended with err. k.mu must be held.
+func (k *RemoteKeys) updateDelays(err error) {
+	if err == nil {
+		k.timerDelay = 0
+		k.requestDelay = 0
+		k.earliestNextFetch = time.Time{}
+		return
+	}
+	k.timerDelay = k.source.delayAfter(k.timerDelay)
+	if k.isWanted && !errors.Is(err, ErrNotSent) {
+		k.requestDelay = k.source.delayAfter(k.requestDelay)
+		k.earliestNextFetch = k.lastFetchEnd.Add(k.requestDelay)
+	}
+}
+
+// delayAfter returns the delay that follows last, which is 0 after a success.
+func (s *KeySource) delayAfter(last time.Duration) time.Duration {
+	return max(s.RetryDelay, min(2*last, s.MaxRetryDelay))
 }
 
 func (k *RemoteKeys) store(keys *KeySet) {
