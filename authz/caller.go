@@ -23,7 +23,11 @@ type Caller struct {
 
 // CallerFromContext returns the caller of a request that the middleware of package
 // httpauthz or an interceptor of package grpcauthz has allowed. Pass the context of the
-// HTTP request, the unary call or the stream. For any other context, the result is zero.
+// HTTP request, the unary call or the stream. For any other context, the result is zero. In a
+// handler's unit test, use authztest.WithCaller.
+//
+// The hooks OnDecision and WriteDenial get the caller of a denied request too. It has no
+// claims if the token was not accepted, or if the request was rejected as malformed.
 //
 // Each call returns a new copy of a verified token's claims, which you may change.
 func CallerFromContext(ctx context.Context) Caller {

@@ -162,3 +162,42 @@ func TestBinaryClaimHeaderIsDecoded(t *testing.T) {
 		}
 	}
 }
+
+func TestOnDecisionSeesCaller(t *testing.T) {
+	policies := loadPolicy(t, `{rules: [{when: [{key: "request.auth.claims[sub]", values: [ann]}]}]}
+---
+{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: login, namespace: shop},
+  spec: {jwtRules: [{issuer: a, outputClaimToHeaders: [{header: x-roles-bin, claim: roles}]}]}}`)
+	const client = "spiffe://cluster.local/ns/web/sa/front"
+	for _, c := range []struct {
+		claims map[string]any
+		err    error
+		code   codes.Code
+		user   any
+	}{
+		{map[string]any{"iss": "a", "sub": "ann"}, nil, codes.OK, "ann"},
+		{map[string]any{"iss": "a", "sub": "eve"}, nil, codes.PermissionDenied, "eve"},
+		{map[string]any{"iss": "a", "sub": "ann", "roles": "not base64"}, nil, codes.Internal, "ann"},
+		{map[string]any{"iss": "b", "sub": "ann"}, nil, codes.Unauthenticated, nil},
+		{nil, errors.New("expired"), codes.Unauthenticated, nil},
+	} {
+		var got authz.Caller
+		o := grpcauthz.Options{
+			Log:      slog.New(slog.DiscardHandler),
+			Identity: func(context.Context) (string, error) { return client, nil },
+			Claims:   func(context.Context) (map[string]any, error) { return c.claims, c.err },
+			OnDecision: func(ctx context.Context, _ string, _ grpcauthz.Decision) {
+				got = authz.CallerFromContext(ctx)
+			},
+		}
+		info := &grpc.UnaryServerInfo{FullMethod: cartAddMethod}
+		_, err := o.UnaryServerInterceptor(policies)(incomingContext(tcpPeer(nil)), nil, info,
+			func(context.Context, any) (any, error) { return "response", nil })
+		if status.Code(err) != c.code {
+			t.Errorf("%v: got the error %v, want %v", c.claims, err, c.code)
+		}
+		if got.Identity != client || got.Claims["sub"] != c.user {
+			t.Errorf("%v: OnDecision saw %+v, want %s with the user %v", c.claims, got, client, c.user)
+		}
+	}
+}

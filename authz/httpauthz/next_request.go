@@ -24,6 +24,14 @@ func serveNext(next http.Handler, w http.ResponseWriter, r *http.Request, d *gua
 	next.ServeHTTP(w, out)
 }
 
+// withCaller returns r, or a shallow copy whose context has the caller of d.
+func withCaller(r *http.Request, d *guard.Decision) *http.Request {
+	if !d.HasCaller() {
+		return r
+	}
+	return r.WithContext(d.Context(r.Context()))
+}
+
 // applyView changes the shallow copy r, but not the header or the URL that it shares.
 func applyView(r *http.Request, view *setup.View) {
 	if len(view.Removed) > 0 {

@@ -37,7 +37,8 @@ func (p *Policies) authenticate(ctx context.Context, chain authz.Chain, c *Call)
 
 // authenticateRequest is like authenticate for the single request r.
 func (p *Policies) authenticateRequest(ctx context.Context, chain authz.Chain, r *authz.Request) Decision {
-	d := Decision{Allowed: true, caller: setup.Caller{Identity: r.FilterState}}
+	d := Decision{Allowed: true}
+	d.caller = setup.Caller{Identity: r.FilterState, TrustDomain: trustDomainOf(chain)}
 	var given *setup.Token
 	if holder, ok := r.Metadata.(setup.TokenHolder); ok {
 		given = holder.Token()
@@ -54,14 +55,17 @@ func (p *Policies) authenticateRequest(ctx context.Context, chain authz.Chain, r
 			a = new(setup.Authentication)
 			mesh.Authenticate(setup.TokenRequest{Method: r.Method, Path: r.Path, Headers: r.Headers, Token: given}, a)
 		}
+		// The program's verifier may accept a token that the rules reject. The filter does not.
+		isAccepted := a.Status == 0 || p.verifiesTokens()
+		if isAccepted && a.AtPod.Token != nil {
+			d.caller.Token = a.AtPod.Token
+		}
 		if a.Status != 0 {
-			return Decision{Reason: a.Reason, TokenRejection: a}
+			d.Overrule(a)
+			return d
 		}
 		setup.AddAuthentication(r, mesh, a)
 		d.Forwarded = append(d.Forwarded, &a.AtPod)
-		if a.AtPod.Token != nil {
-			d.caller.Token = a.AtPod.Token
-		}
 	}
 	if d.Forwarded == nil && given != nil {
 		d.caller.Token = given
@@ -135,22 +139,4 @@ func CheckKeys(ctx context.Context, source Source, log *slog.Logger, client *htt
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// HasCaller reports whether an allowed request has an identity or a token.
-func (d *Decision) HasCaller() bool { return d.caller.Identity != nil || d.caller.Token != nil }
-
-// Context returns the context for the handler of an allowed request.
-func (d *Decision) Context(ctx context.Context) context.Context {
-	if !d.HasCaller() {
-		return ctx
-	}
-	caller := d.caller
-	if caller.Token == nil {
-		// An outer middleware may have verified the token and removed it.
-		if outer, ok := ctx.Value(setup.CallerKey{}).(*setup.Caller); ok {
-			caller.Token = outer.Token
-		}
-	}
-	return context.WithValue(ctx, setup.CallerKey{}, &caller)
 }
