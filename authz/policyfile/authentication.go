@@ -18,6 +18,17 @@ func (a *application) proxies() [2]*manifest.Target {
 	return [2]*manifest.Target{&a.waypoint, {Target: a.sidecar}}
 }
 
+// appliedAuthentications returns the RequestAuthentications that apply to a.
+func (a *application) appliedAuthentications() map[*manifest.RequestAuthentication]bool {
+	applied := map[*manifest.RequestAuthentication]bool{}
+	for _, proxy := range a.proxies() {
+		for _, auth := range a.set.AuthenticationsFor(proxy) {
+			applied[auth] = true
+		}
+	}
+	return applied
+}
+
 // useAuthentications makes mesh apply the RequestAuthentications of a, if it has any.
 func (a *application) useAuthentications(mesh *setup.Mesh) (err error) {
 	proxies := a.proxies()
