@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
@@ -220,19 +221,71 @@ const (
 // looksGenerated reports whether value has a UUID or a long word that mixes letters and
 // digits, as an API key does.
 func looksGenerated(value string) bool {
-	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
-	for word := range strings.FieldsFuncSeq(value, isSeparator) {
-		if len(word) < minMixedCaseBytes {
+	if len(value) < minMixedCaseBytes {
+		return false
+	}
+	var classes characterClasses // of the word at value[start:]
+	start := 0
+	for i, r := range value {
+		if class := classOf(r); class != 0 {
+			if classes == 0 {
+				start = i
+			}
+			classes |= class
 			continue
 		}
-		isMixed := strings.ContainsFunc(word, unicode.IsLetter) && strings.ContainsFunc(word, unicode.IsDigit)
-		hasBothCases := strings.ContainsFunc(word, unicode.IsLower) && strings.ContainsFunc(word, unicode.IsUpper)
-		isLong := len(word) >= minGeneratedBytes || hasBothCases
-		if isLong && isMixed {
+		if classes.areGenerated(i - start) {
 			return true
 		}
+		classes = 0
 	}
-	return hasUUID(value)
+	return classes.areGenerated(len(value)-start) || hasUUID(value)
+}
+
+// characterClasses is a set of the kinds of character in a word.
+type characterClasses uint8
+
+const (
+	digitClass characterClasses = 1 << iota
+	letterClass
+	lowerClass
+	upperClass
+)
+
+// classOf returns the classes of r, or 0 if r separates words.
+func classOf(r rune) characterClasses {
+	if r < utf8.RuneSelf { // saves calls for nearly all text
+		switch c := byte(r); {
+		case isLower(c):
+			return letterClass | lowerClass
+		case isUpper(c):
+			return letterClass | upperClass
+		case isDigit(c):
+			return digitClass
+		}
+		return 0
+	}
+	switch {
+	case r == utf8.RuneError:
+		return 0
+	case unicode.IsDigit(r):
+		return digitClass
+	case !unicode.IsLetter(r):
+		return 0
+	case unicode.IsLower(r):
+		return letterClass | lowerClass
+	case unicode.IsUpper(r):
+		return letterClass | upperClass
+	}
+	return letterClass
+}
+
+// areGenerated reports whether a word with the classes c and the given length looks generated.
+func (c characterClasses) areGenerated(length int) bool {
+	isMixed := c&letterClass != 0 && c&digitClass != 0
+	hasBothCases := c&lowerClass != 0 && c&upperClass != 0
+	isLong := length >= minGeneratedBytes || (hasBothCases && length >= minMixedCaseBytes)
+	return isMixed && isLong
 }
 
 // maxDecodings limits the cost of a value that is encoded again and again. Each redirect

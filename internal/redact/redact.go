@@ -18,6 +18,15 @@
 //     such as acme or canary=true.
 //   - In a path segment, a value named key is hidden unless it is a label or a number of
 //     at most 15 bytes, as in /key=team-a/.
+//
+// # Cost
+//
+// Any client can send 60 KiB in a path or a header, so a recognizer must judge each byte only
+// once. It must not examine less instead, because that leaves a long credential visible. After
+// you change one, let a generator search for expensive inputs, which it builds from the literals
+// in this package:
+//
+//	go test ./internal/redact -run '^$' -bench CostliestInput
 package redact
 
 import "strings"
