@@ -21,15 +21,18 @@ var (
 	commandPattern = regexp.MustCompile(`(?m)^((?:go|sh|curl) .*?)(?: +# (.*))?$`)
 )
 
-// printedAddress is where the servers in the guides listen.
-const printedAddress = "localhost:8080"
+// The servers in the guides listen at printedAddress, and may serve probes at printedProbeAddress.
+const (
+	printedAddress      = "localhost:8080"
+	printedProbeAddress = "localhost:8081"
+)
 
 // Follow saves the files of a page in an empty directory next to the checkout
 // at root, runs its go, sh and curl commands, and returns the directory.
 // The output of a command must contain the comment that follows it. A "go run"
 // without a comment is a server, which runs until the test ends.
 //
-// The commands run as printed, except that a free port replaces port 8080.
+// The commands run as printed, except that free ports replace the ports 8080 and 8081.
 func Follow(t *testing.T, root, page string) string {
 	t.Helper()
 	root, err := filepath.Abs(root)
@@ -45,8 +48,10 @@ func Follow(t *testing.T, root, page string) string {
 		testutil.NoError(t, os.WriteFile(path, []byte(file[2]), 0o600))
 	}
 	address, checked := testutil.UnusedAddress(t), 0
+	probeAddress := testutil.UnusedAddress(t)
 	for _, m := range commandPattern.FindAllStringSubmatch(string(text), -1) {
-		line, want := strings.ReplaceAll(m[1], printedAddress, address), m[2]
+		line := strings.NewReplacer(printedAddress, address, printedProbeAddress, probeAddress).Replace(m[1])
+		want := m[2]
 		cmd := exec.Command("sh", "-c", line)
 		cmd.Dir = dir
 		cmd.Env = append(os.Environ(), "TMPDIR="+home)
