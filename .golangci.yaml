@@ -67,6 +67,7 @@ linters:
             - github.com/gowaypoint/gowaypoint/internal/lazyregexp
             - github.com/gowaypoint/gowaypoint/internal/plural
             - github.com/gowaypoint/gowaypoint/internal/proxysetting
+            - github.com/gowaypoint/gowaypoint/internal/readingcache
             - github.com/gowaypoint/gowaypoint/internal/redact
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:

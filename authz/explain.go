@@ -1,6 +1,10 @@
 package authz
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/internal/facts"
+)
 
 // An Explanation is a [Decision] together with the reasons why each policy did
 // or did not match. It quotes request attributes, including headers, so it is
@@ -23,7 +27,7 @@ type Explanation struct {
 	// tested.
 	Values []Value `json:"values"`
 
-	missing Facts // that may have caused a denial; only if the set requires facts
+	missing facts.Set // that may have caused a denial; only if the set requires facts
 }
 
 // A Value holds the name of one request attribute and the value that policies

@@ -120,7 +120,7 @@ func (x *Explanation) format(o notation.Outcome, reached bool) string {
 		fmt.Fprintf(&b, "   … and %d more\n", x.Omitted)
 	}
 	for fact := range x.missing.All() {
-		fmt.Fprintf(&b, "   %s\n", fact.advice())
+		fmt.Fprintf(&b, "   %s\n", adviceFor(fact))
 	}
 	return b.String()
 }

@@ -1,67 +1,34 @@
 package authz
 
 import (
-	"iter"
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/internal/facts"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
-// Facts is a set of the facts about a request that can be unknown. An unknown fact
-// matches every rule that denies, and no rule that allows.
-type Facts uint16
-
-// These are the facts about a request.
-const (
-	FactMethod Facts = 1 << iota
-	FactScheme
-	FactHost
-	FactPath
-	FactHeaders
-	FactIdentity
-	// FactTrustDomain is unknown for a client outside the trust domains of the mesh.
-	FactTrustDomain
-	FactClaims
-	FactSourceIP
-	FactRemoteIP
-	FactServicePort
-	FactServiceIP
-	FactPodAddress
-)
-
-// All yields each fact of f.
-func (f Facts) All() iter.Seq[Facts] {
-	return func(yield func(Facts) bool) {
-		for fact := FactMethod; fact <= f; fact <<= 1 {
-			if f&fact != 0 && !yield(fact) {
-				return
-			}
-		}
-	}
-}
-
-// advice says how to supply a single fact to [Chain.Decide].
-func (f Facts) advice() string {
-	return map[Facts]string{
-		FactMethod:      "the method is unknown: set Request.Method",
-		FactScheme:      "the scheme is unknown: set Request.Scheme",
-		FactHost:        "the host is unknown: set Request.Authority",
-		FactPath:        "the path is unknown: set Request.Path",
-		FactHeaders:     "the headers are unknown: call Request.SetHeaders, with nil if there are none",
-		FactIdentity:    "the client's identity is unknown: call Request.SetIdentity",
-		FactTrustDomain: "the client's trust domain is unknown: if it is yours, set policyfile.Options.TrustDomain",
-		FactClaims:      "the claims are unknown: call Request.SetClaims, with nil if there is no token",
-		FactSourceIP:    "the client's address is unknown: set Request.SourceIP",
-		FactRemoteIP:    "the original client's address is unknown: set Request.RemoteIP",
-		FactServicePort: "the Service's port is unknown: set Request.Destination",
-		FactServiceIP:   "the Service's address is unknown: set Request.Destination",
-		FactPodAddress:  "the pod's address or port is unknown: set Request.PodDestination",
-	}[f]
+// adviceFor says how to supply a single fact to [Chain.Decide].
+func adviceFor(fact facts.Set) string {
+	return map[facts.Set]string{
+		facts.Method:      "the method is unknown: set Request.Method",
+		facts.Scheme:      "the scheme is unknown: set Request.Scheme",
+		facts.Host:        "the host is unknown: set Request.Authority",
+		facts.Path:        "the path is unknown: set Request.Path",
+		facts.Headers:     "the headers are unknown: call Request.SetHeaders, with nil if there are none",
+		facts.Identity:    "the client's identity is unknown: call Request.SetIdentity",
+		facts.TrustDomain: "the client's trust domain is unknown: if it is yours, set policyfile.Options.TrustDomain",
+		facts.Claims:      "the claims are unknown: call Request.SetClaims, with nil if there is no token",
+		facts.SourceIP:    "the client's address is unknown: set Request.SourceIP",
+		facts.RemoteIP:    "the original client's address is unknown: set Request.RemoteIP",
+		facts.ServicePort: "the Service's port is unknown: set Request.Destination",
+		facts.ServiceIP:   "the Service's address is unknown: set Request.Destination",
+		facts.PodAddress:  "the pod's address or port is unknown: set Request.PodDestination",
+	}[fact]
 }
 
 // Facts returns the facts that the policies of s test. A nil set tests none.
-func (s *PolicySet) Facts() Facts {
+func (s *PolicySet) Facts() facts.Set {
 	if s == nil {
 		return 0
 	}
@@ -69,13 +36,13 @@ func (s *PolicySet) Facts() Facts {
 }
 
 // adjustFacts returns the result of factsOf with the settings of s.
-func (s *PolicySet) adjustFacts(f Facts) Facts {
-	if destination := FactServicePort | FactServiceIP; s.config().IsAtPod && f&destination != 0 {
-		f = f&^destination | FactPodAddress
+func (s *PolicySet) adjustFacts(f facts.Set) facts.Set {
+	if destination := facts.ServicePort | facts.ServiceIP; s.config().IsAtPod && f&destination != 0 {
+		f = f&^destination | facts.PodAddress
 	}
 	mesh := s.config().Mesh
-	if mesh != nil && f&FactHeaders != 0 && slices.ContainsFunc(mesh.ClaimHeaders, s.testsHeader) {
-		f |= FactClaims
+	if mesh != nil && f&facts.Headers != 0 && slices.ContainsFunc(mesh.ClaimHeaders, s.testsHeader) {
+		f |= facts.Claims
 	}
 	return f
 }
@@ -86,7 +53,7 @@ func (s *PolicySet) testsHeader(name string) bool {
 }
 
 // factsOf returns the facts that c tests, and adds its headers to s.headerNames.
-func (s *PolicySet) factsOf(c Clause) (f Facts) {
+func (s *PolicySet) factsOf(c Clause) (f facts.Set) {
 	switch c := c.(type) {
 	case And:
 		for _, part := range c {
@@ -102,56 +69,56 @@ func (s *PolicySet) factsOf(c Clause) (f Facts) {
 		}
 		return factOfHeader(c.Name)
 	case *Path, *URITemplate:
-		return FactPath
+		return facts.Path
 	case *Authenticated, *Certificate:
-		return FactIdentity | FactTrustDomain
+		return facts.Identity | facts.TrustDomain
 	case *FilterStateIs:
 		if c.Key == PeerPrincipal {
-			return FactIdentity | FactTrustDomain
+			return facts.Identity | facts.TrustDomain
 		}
 	case *MetadataIs:
 		if c.Filter == jwtFilter {
-			return FactClaims
+			return facts.Claims
 		}
 	case *DestinationPort:
-		return FactServicePort
+		return facts.ServicePort
 	case *IP:
 		return factOfAddress(c.Of)
 	case *AddressText:
 		if c.Port {
-			return FactServicePort
+			return facts.ServicePort
 		}
 		return factOfAddress(c.Of)
 	}
 	return f
 }
 
-func factOfHeader(name string) Facts {
+func factOfHeader(name string) facts.Set {
 	switch name {
 	case ":method":
-		return FactMethod
+		return facts.Method
 	case ":authority", "host":
-		return FactHost
+		return facts.Host
 	case ":path":
-		return FactPath
+		return facts.Path
 	case ":scheme":
-		return FactScheme
+		return facts.Scheme
 	}
-	return FactHeaders
+	return facts.Headers
 }
 
-func factOfAddress(of Address) Facts {
-	return [...]Facts{
-		SourceIP:       FactSourceIP,
-		DirectRemoteIP: FactSourceIP,
-		RemoteIP:       FactRemoteIP,
-		DestinationIP:  FactServiceIP,
+func factOfAddress(of Address) facts.Set {
+	return [...]facts.Set{
+		SourceIP:       facts.SourceIP,
+		DirectRemoteIP: facts.SourceIP,
+		RemoteIP:       facts.RemoteIP,
+		DestinationIP:  facts.ServiceIP,
 	}[of]
 }
 
 // unknownFactsAt returns the unknown facts that the policy at the given position tests. If
 // the position is past the last policy, it covers all of them.
-func (e *requestEvaluator) unknownFactsAt(position int) (unknown Facts) {
+func (e *requestEvaluator) unknownFactsAt(position int) (unknown facts.Set) {
 	s := e.policySet
 	tested := s.facts
 	if position < len(s.policies) {
@@ -166,41 +133,41 @@ func (e *requestEvaluator) unknownFactsAt(position int) (unknown Facts) {
 }
 
 // isUnknown reports whether the request lacks a single fact.
-func (e *requestEvaluator) isUnknown(fact Facts) bool {
+func (e *requestEvaluator) isUnknown(fact facts.Set) bool {
 	r := e.request
 	needsHTTPFacts := r.HTTP && e.policySet.config().RequiresFacts
 	switch fact {
-	case FactMethod:
+	case facts.Method:
 		return needsHTTPFacts && r.Method == ""
-	case FactScheme:
+	case facts.Scheme:
 		return needsHTTPFacts && r.Scheme == "" && r.Method != "CONNECT"
-	case FactHost:
+	case facts.Host:
 		// A proxy has parsed the request, and accepts an empty Host header.
 		isFromProxy := r.PathNormalized && e.policySet.config().Mesh == nil
 		return needsHTTPFacts && r.Authority == "" && !isFromProxy
-	case FactPath:
+	case facts.Path:
 		return e.lacksPath()
-	case FactHeaders:
+	case facts.Headers:
 		return needsHTTPFacts && r.Headers == nil
-	case FactClaims:
+	case facts.Claims:
 		if e.token != nil {
 			return e.token.ClaimsUnknown
 		}
 		return (needsHTTPFacts && r.Metadata == nil) || (r.HTTP && r.ClaimsUnknown)
-	case FactIdentity:
+	case facts.Identity:
 		_, hasIdentity := e.filterState(PeerPrincipal)
 		return !hasIdentity && e.identityUndetermined() && !e.hasForeignIdentity
-	case FactTrustDomain:
+	case facts.TrustDomain:
 		return e.hasForeignIdentity
-	case FactSourceIP:
+	case facts.SourceIP:
 		return !e.directRemoteIP().IsValid()
-	case FactRemoteIP:
+	case facts.RemoteIP:
 		return !e.remoteIP().IsValid()
-	case FactServicePort:
+	case facts.ServicePort:
 		return !e.hasPort()
-	case FactServiceIP:
+	case facts.ServiceIP:
 		return !e.destination().Addr().IsValid()
-	case FactPodAddress:
+	case facts.PodAddress:
 		return !e.hasPort() || !e.destination().Addr().IsValid()
 	}
 	return false
@@ -214,7 +181,7 @@ func (e *requestEvaluator) lacksPath() bool {
 // isUnknownHeader reports whether the value of the named header or pseudo-header is unknown.
 func (e *requestEvaluator) isUnknownHeader(name string) bool {
 	if e.isClaimHeader(name) {
-		return e.isUnknown(FactClaims)
+		return e.isUnknown(facts.Claims)
 	}
 	return e.isUnknown(factOfHeader(name))
 }

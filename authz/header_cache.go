@@ -3,6 +3,8 @@ package authz
 import (
 	"sync"
 	"unsafe"
+
+	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 )
 
 // A repeatedHeaderCache holds the repeated headers of one request, so that each
@@ -39,7 +41,7 @@ func (e *requestEvaluator) headerValues(name string) (values []string, joined st
 		}
 	}
 	h := headerOffsetsInCache{name: name, valuesStart: len(c.values), joinedStart: len(c.joinedValues)}
-	coalesced := OneLine(name)
+	coalesced := httpsyntax.OneLine(name)
 	for i := 0; ; i++ {
 		line, ok := e.headerLine(name, i)
 		if !ok {
@@ -66,7 +68,7 @@ func (c *repeatedHeaderCache) lookup(h *headerOffsetsInCache) (values []string, 
 // i-th value, and b[joinedStart:] holds the earlier values.
 //
 // If oneLine is set, an empty value adds no comma. Envoy joins the headers
-// listed by [OneLine] in that way.
+// listed by [httpsyntax.OneLine] in that way.
 func appendHeaderLine(b []byte, joinedStart, i int, line string, oneLine bool) []byte {
 	comma := i > 0
 	if oneLine {

@@ -1,6 +1,10 @@
 package authz
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/readingcache"
+)
 
 func TestKeptSlashSatisfiesOnlyItsWildcard(t *testing.T) {
 	allow := func(value string) Policy {
@@ -43,7 +47,7 @@ func TestKeptSlashSatisfiesOnlyItsWildcard(t *testing.T) {
 		for _, fillers := range []int{0, 20} {
 			set := setWithFillers(action, fillers, c.policy.Permissions...)
 			r := readingRequest("cart", c.path)
-			r.ReadingCache = &ReadingCache{}
+			r.ReadingCache = &readingcache.Cache{}
 			byDefault := set.Decide(r).Allowed
 			r.KeepEscapedSlashes = true
 			if kept := set.Decide(r).Allowed; byDefault != c.byDefault || kept != c.kept {

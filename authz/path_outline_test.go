@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/internal/readingcache"
 )
 
 func pick[T any](random *rand.Rand, all []T) T { return all[random.IntN(len(all))] }
@@ -82,8 +82,7 @@ func TestOutlineAllowsOnlyWhatAllReadingsDo(t *testing.T) {
 			r := readingRequest("cart", randomAmbiguousPath(random)+pick(random, []string{"", "", "?x.php"}))
 			r.Rewrite = pick(random, rewrites)
 			beyond := *r
-			beyond.ReadingCache = &ReadingCache{}
-			setup.ExceedPathBudget(beyond.ReadingCache)
+			beyond.ReadingCache = &readingcache.Cache{IsOverBudget: true}
 			for _, set := range []*PolicySet{linear, indexed} {
 				if set.Decide(&beyond).Allowed && !set.Decide(r).Allowed {
 					t.Fatalf("%s with %+v passes by its outline, but: %s", r.Path, r.Rewrite, Chain{{Enforced: set}}.Explain(r))
@@ -94,7 +93,8 @@ func TestOutlineAllowsOnlyWhatAllReadingsDo(t *testing.T) {
 			if action == Allow && isAllowed != indexed.Decide(&beyond).Allowed {
 				t.Fatalf("the index changes the decision for %s", r.Path)
 			}
-			if readings := beyond.ReadingCache.readings; isAllowed && readings != nil && readings.isUnknown() {
+			readings, _ := beyond.ReadingCache.Readings.(*pathReadings)
+			if isAllowed && readings != nil && readings.isUnknown() {
 				allowedByOutline++
 			}
 		}
@@ -161,7 +161,7 @@ func TestSearchFindsNoExpensiveRequest(t *testing.T) {
 		r.SourceIP = netip.MustParseAddr("192.0.2.1")
 		r.RemoteIP = netip.MustParseAddr("203.0.113.7")
 		r.CheckCallerAddress = true
-		r.ReadingCache = &ReadingCache{}
+		r.ReadingCache = &readingcache.Cache{}
 
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)

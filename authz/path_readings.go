@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/internal/readingcache"
 )
 
 // This file lists the readings of a path, which reading_evaluation.go evaluates.
@@ -21,19 +21,6 @@ type PrefixRewrite struct {
 	Climbs bool
 }
 
-// A ReadingCache keeps the readings of the path that was evaluated last, so that other
-// policy sets and an explanation do not build them again. It retains that path. The zero
-// value is empty. A ReadingCache is not safe for concurrent use.
-type ReadingCache struct {
-	pathBudget
-
-	source   readingSource
-	readings *pathReadings
-}
-
-// pathBudget is unexported, so that embedding it adds nothing to the API.
-type pathBudget = setup.PathBudget
-
 // longPathBytes is the length from which the forms of a path take longer to compute than
 // a cache for them takes to allocate.
 const longPathBytes = 256
@@ -44,7 +31,7 @@ func (r *Request) withReadingCache() *Request {
 		return r
 	}
 	cached := *r
-	cached.ReadingCache = &ReadingCache{}
+	cached.ReadingCache = &readingcache.Cache{}
 	return &cached
 }
 
@@ -160,8 +147,8 @@ func (p *normalizedRequestPath) loadReadings(e *requestEvaluator) {
 	}
 	p.spelling = pathnorm.Complex
 	if cache := r.ReadingCache; cache != nil {
-		source.isOverBudget = mayHaveReadings && setup.IsExceeded(&cache.pathBudget)
-		p.readings = cache.get(source)
+		source.isOverBudget = mayHaveReadings && cache.IsOverBudget
+		p.readings = source.buildOnce(cache)
 	} else {
 		p.readings = source.build()
 	}
@@ -170,12 +157,20 @@ func (p *normalizedRequestPath) loadReadings(e *requestEvaluator) {
 	}
 }
 
-func (c *ReadingCache) get(source readingSource) *pathReadings {
-	if c.source != source {
-		c.source = source
-		c.readings = source.build()
+// buildOnce is like build, but keeps the result in cache.
+func (s readingSource) buildOnce(cache *readingcache.Cache) *pathReadings {
+	key := readingcache.Key{
+		Path:        s.path,
+		Sent:        s.sent,
+		Prefix:      s.rewrite.Prefix,
+		Replacement: s.rewrite.Replacement,
+		Climbs:      s.rewrite.Climbs,
 	}
-	return c.readings
+	if cache.Readings == nil || cache.Key != key {
+		cache.Key = key
+		cache.Readings = s.build()
+	}
+	return cache.Readings.(*pathReadings)
 }
 
 // build returns the readings of s. It returns nil if there are

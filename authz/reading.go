@@ -24,9 +24,9 @@ type Reading struct {
 	Caller   string     `json:"caller,omitempty"`
 	// Remedies holds the fewest remedies with which the whole [Chain] allows the request.
 	// It is zero if there are none.
-	Remedies Remedies `json:"remedies,omitzero"`
+	Remedies proxysetting.Remedies `json:"remedies,omitzero"`
 	// Sent is the normalized path without the query. It is set only if a rule that spells
-	// its escaped slashes can replace [KeepSlashes].
+	// its escaped slashes can replace [proxysetting.KeepSlashes].
 	Sent string `json:"sent,omitempty"`
 }
 
@@ -53,10 +53,10 @@ const (
 // of the proxy would allow the request, the phrase ends with that advice.
 func (r Reading) String() string {
 	var advice []string
-	if r.Remedies&TrustGateway != 0 {
+	if r.Remedies&proxysetting.TrustGateway != 0 {
 		advice = append(advice, notation.GatewayAdvice(proxysetting.TrustedGateways))
 	}
-	if text := notation.SlashAdvice(r.Sent, r.Remedies&KeepSlashes != 0); text != "" {
+	if text := notation.SlashAdvice(r.Sent, r.Remedies&proxysetting.KeepSlashes != 0); text != "" {
 		advice = append(advice, text)
 	}
 	return notation.WithAdvice(r.describe(), advice)

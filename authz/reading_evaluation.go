@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/gowaypoint/gowaypoint/authz/internal/facts"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 )
 
@@ -63,7 +64,7 @@ func (s *PolicySet) matchReadings(e *requestEvaluator) int {
 // its remote address. forwarded is the position for the address in the header, which it
 // returns unless the caller's own is restricted.
 func (s *PolicySet) matchCallerAddress(e *requestEvaluator, forwarded int) int {
-	if s.facts&FactRemoteIP == 0 || s.restricts(forwarded) {
+	if s.facts&facts.RemoteIP == 0 || s.restricts(forwarded) {
 		return forwarded
 	}
 	scope := e.scope

@@ -2,38 +2,10 @@ package authz
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 )
-
-// Remedies is a set of facts that only the user can supply, and that together would
-// turn a denial into an allow.
-type Remedies uint8
-
-// These are the remedies.
-const (
-	// TrustGateway declares the caller a gateway, which clears [Request].CheckCallerAddress.
-	TrustGateway Remedies = 1 << iota
-	// KeepSlashes sets [Request].KeepEscapedSlashes.
-	KeepSlashes
-)
-
-// String returns the names of the proxy's settings for r, separated by commas.
-func (r Remedies) String() string {
-	var names []string
-	if r&TrustGateway != 0 {
-		names = append(names, proxysetting.TrustedGateways)
-	}
-	if r&KeepSlashes != 0 {
-		names = append(names, proxysetting.KeepEscapedSlashes)
-	}
-	return strings.Join(names, ",")
-}
-
-// MarshalText returns the same text as String.
-func (r Remedies) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
 // AddRemedies sets the fields Remedies and Sent of denied, which is the reading of r that
 // one of the policy sets in c denies. [Chain.Decide] and [Chain.Explain] do that
@@ -62,20 +34,21 @@ func (s remedySearch) complete(denied *Reading, r *Request) {
 	if denied.Cause == "" || denied.Cause == CausePathLimit {
 		return // a rule excludes the reading, whatever the user declares
 	}
-	var candidates Remedies
+	var candidates proxysetting.Remedies
 	if r.CheckCallerAddress {
-		candidates |= TrustGateway
+		candidates |= proxysetting.TrustGateway
 	}
 	sent, hasNames := pathWithEscapedNames(r)
 	if hasNames {
-		candidates |= KeepSlashes
+		candidates |= proxysetting.KeepSlashes
 	}
-	for _, remedies := range [...]Remedies{TrustGateway, KeepSlashes, TrustGateway | KeepSlashes} {
+	const both = proxysetting.TrustGateway | proxysetting.KeepSlashes
+	for _, remedies := range [...]proxysetting.Remedies{proxysetting.TrustGateway, proxysetting.KeepSlashes, both} {
 		if remedies&^candidates != 0 || !s.passesWith(remedies, *r) {
 			continue
 		}
 		denied.Remedies = remedies
-		if remedies&KeepSlashes != 0 && denied.Cause != CauseRewrite {
+		if remedies&proxysetting.KeepSlashes != 0 && denied.Cause != CauseRewrite {
 			denied.Sent = sent
 		}
 		return
@@ -83,8 +56,8 @@ func (s remedySearch) complete(denied *Reading, r *Request) {
 }
 
 // pathWithEscapedNames returns the normalized path of r, and reports whether
-// [KeepSlashes] is worth trying for it. A path that hides a ".." is a probe, and no reason
-// to change a setting.
+// [proxysetting.KeepSlashes] is worth trying for it. A path that hides a ".." is a probe,
+// and no reason to change a setting.
 func pathWithEscapedNames(r *Request) (path string, ok bool) {
 	if r.KeepEscapedSlashes || !pathnorm.HasEscapedSlash(r.Path) {
 		return "", false
@@ -102,11 +75,11 @@ func pathWithEscapedNames(r *Request) (path string, ok bool) {
 	return p.path, ok && !hidesDots
 }
 
-func (s remedySearch) passesWith(remedies Remedies, r Request) bool {
-	if remedies&TrustGateway != 0 {
+func (s remedySearch) passesWith(remedies proxysetting.Remedies, r Request) bool {
+	if remedies&proxysetting.TrustGateway != 0 {
 		r.CheckCallerAddress = false
 	}
-	if remedies&KeepSlashes != 0 {
+	if remedies&proxysetting.KeepSlashes != 0 {
 		r.KeepEscapedSlashes = true
 	}
 	var v Verdict

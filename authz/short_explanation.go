@@ -1,6 +1,10 @@
 package authz
 
-import "iter"
+import (
+	"iter"
+
+	"github.com/gowaypoint/gowaypoint/authz/internal/facts"
+)
 
 // Why is a short explanation of a decision, intended for a log line. It
 // contains only the most relevant policy and its reasons. Like an
@@ -19,7 +23,7 @@ type Why struct {
 	Spent int
 	// Unknown holds the facts that the request lacks and that the deciding policy
 	// tests. If no policy matched, it covers all of them.
-	Unknown Facts
+	Unknown facts.Set
 }
 
 // maxListedAlternatives is the number of expected values of one attribute that

@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 )
 
 // simplifyClause returns a validated copy of c without the redundant nesting
@@ -87,7 +89,7 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 		case ":method", ":scheme", ":authority", ":path", "host":
 			h.pseudo = true
 		}
-		h.joinsRepeatedLines = OneLine(h.Name)
+		h.joinsRepeatedLines = httpsyntax.OneLine(h.Name)
 		h.isHost = h.Name == ":authority" || h.Name == "host"
 		if h.isHost {
 			h.hostPattern = h.Pattern.caseInsensitive()

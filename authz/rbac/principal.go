@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/peeraddress"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 func translatePrincipal(p *rbacv3.Principal, l rbacFilterKind) (authz.Clause, error) {
@@ -83,7 +84,7 @@ func translateFilterState(m *matcherv3.FilterStateMatcher) (authz.Clause, error)
 			}
 			c.Ranges = append(c.Ranges, prefix)
 		}
-		if m.GetKey() == authz.PeerDirectRemoteIP {
+		if m.GetKey() == istioname.PeerDirectRemoteIP {
 			return toDirectRemoteIPClause(c), nil
 		}
 		return c, nil

@@ -10,6 +10,7 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -74,20 +75,20 @@ func TestTunnelPeerAddressTranslation(t *testing.T) {
 	inside := authz.Or{&authz.IP{Of: authz.DirectRemoteIP, Range: ten}}
 	// Istio 1.30.8 to 1.31 test whether there is an address instead of inverting the match.
 	guard := fmt.Sprintf(`{"filter_state": {"key": %q, "address_match": {"ranges": [
-		{"address_prefix": "0.0.0.0", "prefix_len": 0}, {"address_prefix": "::", "prefix_len": 0}]}}}`, authz.PeerDirectRemoteIP)
+		{"address_prefix": "0.0.0.0", "prefix_len": 0}, {"address_prefix": "::", "prefix_len": 0}]}}}`, istioname.PeerDirectRemoteIP)
 	or := func(a, b string) string { return `{"or_ids": {"ids": [` + a + `, ` + b + `]}}` }
 	and := func(a, b string) string { return `{"and_ids": {"ids": [` + a + `, ` + b + `]}}` }
-	inTen := state(authz.PeerDirectRemoteIP, false)
+	inTen := state(istioname.PeerDirectRemoteIP, false)
 	for id, want := range map[string]authz.Clause{
 		or(inTen, notID(guard)):  inside,
 		and(guard, notID(inTen)): &authz.Not{Clause: inside},
 		or(inTen, notID(inTen)):  authz.Or{inside, &authz.Not{Clause: inside}},
 		and(inTen, notID(inTen)): authz.And{inside, &authz.Not{Clause: inside}},
 
-		state(authz.PeerDirectRemoteIP, false):        inside,
-		state(authz.PeerDirectRemoteIP, true):         &authz.Not{Clause: inside},
-		notID(state(authz.PeerDirectRemoteIP, false)): &authz.Not{Clause: inside},
-		notID(state(authz.PeerDirectRemoteIP, true)):  inside,
+		state(istioname.PeerDirectRemoteIP, false):        inside,
+		state(istioname.PeerDirectRemoteIP, true):         &authz.Not{Clause: inside},
+		notID(state(istioname.PeerDirectRemoteIP, false)): &authz.Not{Clause: inside},
+		notID(state(istioname.PeerDirectRemoteIP, true)):  inside,
 		notID(state("other", true)): &authz.Not{
 			Clause: &authz.FilterStateIP{Key: "other", Ranges: []netip.Prefix{ten}, Invert: true},
 		},

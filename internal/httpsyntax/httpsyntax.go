@@ -1,6 +1,6 @@
-// Package httpsyntax reads query parameters and cookies as Envoy does. The
-// proxy and the policy library share it, so that both find the same token in a
-// request.
+// Package httpsyntax reads query parameters, cookies and repeated headers as Envoy
+// does. The proxy and the policy library share it, so that both find the same token
+// in a request.
 package httpsyntax
 
 import (

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
@@ -17,7 +17,7 @@ type HeaderMatch struct {
 	Invert              bool
 	TreatMissingAsEmpty bool
 
-	joinValuesBeforeMatching bool               // see [authz.OneLine]
+	joinValuesBeforeMatching bool               // see [httpsyntax.OneLine]
 	presentMatch             *bool              // non-nil for a presence match
 	intRange                 *typev3.Int64Range // non-nil for a range match
 	valueMatcher             stringMatcher
@@ -27,7 +27,7 @@ type HeaderMatch struct {
 // condition. The caller can add a condition, or use the result only to read the
 // header's values.
 func newHeaderMatch(name string) HeaderMatch {
-	return HeaderMatch{Name: name, joinValuesBeforeMatching: authz.OneLine(name)}
+	return HeaderMatch{Name: name, joinValuesBeforeMatching: httpsyntax.OneLine(name)}
 }
 
 // Match reports whether the headers h satisfy the matcher. That is the case if

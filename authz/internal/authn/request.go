@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 )
@@ -43,7 +42,7 @@ func (r *Request) SetTarget(target string) {
 }
 
 // Header implements jwtrule.Request. As in a proxy, an empty line adds no comma to
-// a header that [authz.OneLine] lists.
+// a header that [httpsyntax.OneLine] lists.
 func (r *Request) Header(name string) (string, bool) {
 	first, ok := r.View.Header(r.sent, name, 0)
 	if !ok {
@@ -52,7 +51,7 @@ func (r *Request) Header(name string) (string, bool) {
 	if _, isRepeated := r.View.Header(r.sent, name, 1); !isRepeated {
 		return first, true
 	}
-	skipsEmpty := authz.OneLine(name)
+	skipsEmpty := httpsyntax.OneLine(name)
 	var lines []string
 	for i := 0; ; i++ {
 		line, ok := r.View.Header(r.sent, name, i)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
+	"github.com/gowaypoint/gowaypoint/authz/internal/facts"
 	"github.com/gowaypoint/gowaypoint/authz/internal/serveropts"
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 )
@@ -74,7 +75,7 @@ func (p *Policies) authenticateRequest(ctx context.Context, chain authz.Chain, r
 }
 
 // verifiesTokens reports whether the program leaves tokens to the server.
-func (p *Policies) verifiesTokens() bool { return p.missing&authz.FactClaims != 0 }
+func (p *Policies) verifiesTokens() bool { return p.missing&facts.Claims != 0 }
 
 // verifier returns the verifier for rules, which are among those of chain. After a reload, the
 // new verifiers take over the keys of the old ones, even if the source is not a watcher.

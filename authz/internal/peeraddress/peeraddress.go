@@ -18,13 +18,13 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // Matcher returns the address matcher of p, or nil if p does not test the client's
 // address in filter state.
 func Matcher(p *rbacv3.Principal) *matcherv3.AddressMatcher {
-	if p.GetFilterState().GetKey() != authz.PeerDirectRemoteIP {
+	if p.GetFilterState().GetKey() != istioname.PeerDirectRemoteIP {
 		return nil
 	}
 	return p.GetFilterState().GetAddressMatch()
@@ -89,7 +89,7 @@ func guard() *rbacv3.Principal {
 
 func principal(m *matcherv3.AddressMatcher) *rbacv3.Principal {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-		Key:     authz.PeerDirectRemoteIP,
+		Key:     istioname.PeerDirectRemoteIP,
 		Matcher: &matcherv3.FilterStateMatcher_AddressMatch{AddressMatch: m},
 	}}}
 }

@@ -8,38 +8,39 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
+	"github.com/gowaypoint/gowaypoint/authz/internal/facts"
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 )
 
 // Advice names the option that supplies a single fact. It returns "" if there is none.
-func Advice(fact authz.Facts) string {
-	return map[authz.Facts]string{
-		authz.FactServicePort: "the Service's port is unknown: set Options.Port",
-		authz.FactServiceIP:   "the Service's address is unknown: set Options.ServiceIP",
-		authz.FactClaims:      "nothing verifies tokens for these policies: add a RequestAuthentication with the same target, or set Options.Claims",
-		authz.FactRemoteIP:    "the address in x-forwarded-for is unknown or not trusted: set Options.TrustedProxies",
-		authz.FactTrustDomain: "the client's trust domain is unknown: if it is yours, set policyfile.Options.TrustDomain",
-		authz.FactIdentity:    "the client has no verified identity: require mutual TLS, or set Options.Identity",
-		authz.FactPodAddress:  "the server's own address is unknown: listen on TCP",
+func Advice(fact facts.Set) string {
+	return map[facts.Set]string{
+		facts.ServicePort: "the Service's port is unknown: set Options.Port",
+		facts.ServiceIP:   "the Service's address is unknown: set Options.ServiceIP",
+		facts.Claims:      "nothing verifies tokens for these policies: add a RequestAuthentication with the same target, or set Options.Claims",
+		facts.RemoteIP:    "the address in x-forwarded-for is unknown or not trusted: set Options.TrustedProxies",
+		facts.TrustDomain: "the client's trust domain is unknown: if it is yours, set policyfile.Options.TrustDomain",
+		facts.Identity:    "the client has no verified identity: require mutual TLS, or set Options.Identity",
+		facts.PodAddress:  "the server's own address is unknown: listen on TCP",
 	}[fact]
 }
 
 // NeededFacts returns the facts on which the decisions of chain depend, and that a server
 // can only get from an option.
-func NeededFacts(chain authz.Chain) (needed authz.Facts) {
+func NeededFacts(chain authz.Chain) (needed facts.Set) {
 	for _, stage := range chain {
 		needed |= neededBy(stage.Enforced) | neededBy(stage.Shadow)
 	}
 	return needed
 }
 
-func neededBy(set *authz.PolicySet) authz.Facts {
+func neededBy(set *authz.PolicySet) facts.Set {
 	if set == nil {
 		return 0
 	}
 	settings := setup.Of(set)
 	if rules := authn.RulesOf(settings.Mesh); rules != nil && (settings.IsAtPod || rules.AtWaypoint != nil) {
-		return set.Facts() &^ authz.FactClaims
+		return set.Facts() &^ facts.Claims
 	}
 	return set.Facts()
 }

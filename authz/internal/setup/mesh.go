@@ -22,7 +22,7 @@ type Mesh struct {
 
 	// Policies is the []istio.Policy that applies. That package imports this one.
 	Policies any
-	// MissingFacts holds the authz.Facts that a server which enforces the policies has
+	// MissingFacts holds the facts.Set that a server which enforces the policies has
 	// no option for. All loads of one watcher share it.
 	MissingFacts *atomic.Uint32
 	// HasClaimsOption is true if such a server verifies tokens with its own code. It is

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 )
 
 // Header returns the value of the named header, with repeated lines joined by
@@ -14,13 +14,13 @@ func (q *Query) Header(name string) (value string, found bool) {
 }
 
 // joined implements [Query.Header]. As in a proxy, an empty line adds no comma
-// to a header that [authz.OneLine] lists.
+// to a header that [httpsyntax.OneLine] lists.
 func (l requestHeaderList) joined(name string) (value string, found bool) {
 	for _, h := range l {
 		if !strings.EqualFold(h.Name, name) {
 			continue
 		}
-		if found && (!authz.OneLine(name) || (value != "" && h.Value != "")) {
+		if found && (!httpsyntax.OneLine(name) || (value != "" && h.Value != "")) {
 			value += ","
 		}
 		value += h.Value

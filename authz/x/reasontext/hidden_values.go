@@ -6,6 +6,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/notation"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/redact"
 )
 
@@ -17,7 +18,7 @@ func mayBeCredential(attribute string) bool {
 		return !redact.IsHarmlessHeader(header)
 	}
 	if key, ok := strings.CutPrefix(attribute, "filter state "); ok {
-		return key != authz.PeerPrincipal && key != authz.PeerDirectRemoteIP
+		return key != authz.PeerPrincipal && key != istioname.PeerDirectRemoteIP
 	}
 	return strings.HasPrefix(attribute, "metadata ") && !strings.HasPrefix(attribute, notation.ClaimAttributePrefix)
 }

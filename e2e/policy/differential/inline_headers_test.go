@@ -11,10 +11,10 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
-	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/oracle"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/reference"
+	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -72,9 +72,9 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 				t.Error(err)
 			}
 			want := slices.Contains(oracle.InlineHeaders, name)
-			if outcome.Allowed != want || authz.OneLine(name) != want {
+			if outcome.Allowed != want || httpsyntax.OneLine(name) != want {
 				t.Errorf("%s: inline in Envoy = %v and in authz = %v, want %v",
-					name, outcome.Allowed, authz.OneLine(name), want)
+					name, outcome.Allowed, httpsyntax.OneLine(name), want)
 			}
 		})
 	testutil.NoError(t, err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/redact"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -64,7 +65,7 @@ func (r *readRecorder) Metadata(source authz.MetadataSource, namespace string) *
 
 func (r *readRecorder) FilterState(key string) (string, bool) {
 	value, ok := r.attributes.FilterState(key)
-	if ok && key != authz.PeerPrincipal && key != authz.PeerDirectRemoteIP {
+	if ok && key != authz.PeerPrincipal && key != istioname.PeerDirectRemoteIP {
 		r.hasNoFlag = true
 	}
 	return value, ok

@@ -3,6 +3,7 @@ package rbac
 import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 )
 
 // addRemedies completes the reading of the request a that set denies, so that its reason
@@ -27,8 +28,8 @@ func (a *requestAttributes) addRemedies(set *authz.PolicySet, d *authz.Decision)
 
 	// The setting lists Services, so it cannot help a request to a pod's address.
 	hasService := istioname.ClusterHost(x.Record.FilterChain) != ""
-	if d.Reading.Remedies&authz.KeepSlashes != 0 && !hasService {
-		d.Reading.Remedies &^= authz.KeepSlashes
+	if d.Reading.Remedies&proxysetting.KeepSlashes != 0 && !hasService {
+		d.Reading.Remedies &^= proxysetting.KeepSlashes
 		return
 	}
 	a.liftedBy = d.Reading.Remedies

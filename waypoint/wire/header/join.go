@@ -14,7 +14,7 @@ const (
 
 // keepsOnOneLine reports whether name is one of the inline headers that Envoy
 // 1.40 lists for the section when it starts. The headers that the codecs
-// control, such as content-length, are left out. authz.OneLine must know each
+// control, such as content-length, are left out. httpsyntax.OneLine must know each
 // request header here that the proxy accepts from a client.
 func (s Section) keepsOnOneLine(name string) bool {
 	switch name {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 func matchString(m *matcherv3.StringMatcher, v string) bool {
@@ -150,7 +151,7 @@ func (e *evaluator) matchAuthenticated(m *rbacv3.Principal_Authenticated) bool {
 
 func (e *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bool) bool {
 	v, ok := e.FilterState.FilterState(m.GetKey())
-	if m.GetKey() == authz.PeerDirectRemoteIP {
+	if m.GetKey() == istioname.PeerDirectRemoteIP {
 		v = e.DirectRemoteIP.String()
 		ok = e.DirectRemoteIP.IsValid()
 	}

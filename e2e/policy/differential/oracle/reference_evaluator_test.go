@@ -8,6 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/gen"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/oracle"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
+	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -65,24 +66,24 @@ func describeRequest(v *authz.Request, c *pair.ConnSettings) string {
 	return fmt.Sprintf("%s %s %q on %v", v.Method, v.Path, v.Authority, c)
 }
 
-// TestInlineHeadersMatchAuthz verifies that authz.OneLine returns true for
+// TestInlineHeadersMatchAuthz verifies that httpsyntax.OneLine returns true for
 // every header in oracle.InlineHeaders. Both identify the headers whose
 // repeated values Envoy joins into one line. InlineHeaders was obtained by
 // probing a real Envoy. The lists are kept separate so that an error in one is
 // not copied to the other.
 func TestInlineHeadersMatchAuthz(t *testing.T) {
 	for _, name := range oracle.InlineHeaders {
-		if !authz.OneLine(name) {
-			t.Errorf("authz.OneLine(%q) = false, want true", name)
+		if !httpsyntax.OneLine(name) {
+			t.Errorf("httpsyntax.OneLine(%q) = false, want true", name)
 		}
 	}
-	if authz.OneLine("cookie") {
-		t.Error(`authz.OneLine("cookie") = true, want false`)
+	if httpsyntax.OneLine("cookie") {
+		t.Error(`httpsyntax.OneLine("cookie") = true, want false`)
 	}
-	if authz.OneLine("x-a") {
-		t.Error(`authz.OneLine("x-a") = true, want false`)
+	if httpsyntax.OneLine("x-a") {
+		t.Error(`httpsyntax.OneLine("x-a") = true, want false`)
 	}
-	if !authz.OneLine("User-Agent") {
-		t.Error(`authz.OneLine("User-Agent") = false, want true`)
+	if !httpsyntax.OneLine("User-Agent") {
+		t.Error(`httpsyntax.OneLine("User-Agent") = false, want true`)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A jsonObject is a part of Envoy's configuration that will be encoded as JSON.
@@ -199,7 +200,7 @@ func headerToMetadataRule(header, namespace, key string) jsonObject {
 // state, as istiod configures for the HBONE listener.
 func clientAddressRule() jsonObject {
 	return jsonObject{
-		"object_key":  authz.PeerDirectRemoteIP,
+		"object_key":  istioname.PeerDirectRemoteIP,
 		"factory_key": "envoy.network.ip",
 		"format_string": jsonObject{
 			"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"},

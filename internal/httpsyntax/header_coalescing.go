@@ -1,4 +1,4 @@
-package authz
+package httpsyntax
 
 import (
 	"slices"
@@ -23,7 +23,7 @@ var headersCoalescedByEnvoy = []string{
 // that is sent twice, with the values "a" and "b", becomes the single value
 // "a,b". A policy allows a request with such a header only if "a,b" also
 // matches the policy. See "Differences from Envoy" in the documentation
-// of [Clause].
+// of authz.Clause.
 func OneLine(name string) bool {
 	return slices.Contains(headersCoalescedByEnvoy, strings.ToLower(name))
 }
