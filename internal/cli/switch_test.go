@@ -5,11 +5,15 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestSwitchAll(t *testing.T) {
@@ -96,6 +100,42 @@ func TestAllNamespacesReportsUnreadableWaypoints(t *testing.T) {
 		out, code := runCommand(t, append(strings.Fields(c.args), "--kubectl", strings.Join(k, ","))...)
 		if code != c.code || !strings.Contains(out, c.want) {
 			t.Errorf("%s: exit code %d and output %q, want %d and %q", c.args, code, out, c.code, c.want)
+		}
+	}
+}
+
+// TestSwitchRepeatsNoCommand runs a switch up to its edit, which the cluster denies.
+func TestSwitchRepeatsNoCommand(t *testing.T) {
+	const pod = `{"kind":"Pod","apiVersion":"v1","metadata":{"name":"w-0","namespace":"shop",
+	"labels":{"gateway.networking.k8s.io/gateway-name":"waypoint"}},"spec":{"containers":[{"name":"istio-proxy","image":"a/old"}]},
+	"status":{"phase":"Running","conditions":[{"type":"Ready","status":"True"}]}}`
+	const gateway = `{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"waypoint","namespace":"shop",
+	"annotations":{"sidecar.istio.io/proxyImage":"a/old"}},"spec":{"gatewayClassName":"istio-waypoint"}}`
+	log := filepath.Join(t.TempDir(), "calls")
+	k := kubectltest.Script(t, `echo "$*" >>`+log+`
+case "$*" in
+"get -o json pods,services,"*) echo '{"items":[`+pod+","+gateway+`]}' ;;
+get*" gateways.gateway.networking.k8s.io --namespace=shop") echo '{"items":[`+gateway+`]}' ;;
+get*"pods -n shop -l "*) echo '{"items":[`+pod+`]}' ;;
+get*) echo '{"items":[]}' ;;
+exec*" config_dump"*) echo '{"configs":[]}' ;;
+exec*) echo '{"version":"0/0.1.0/Clean/RELEASE/go1.27"}' ;;
+*) echo 'Error from server (Forbidden): cannot patch resource "gateways"' >&2; exit 1 ;;
+esac`)
+
+	root := newRootCommand()
+	root.SetOut(io.Discard)
+	root.SetErr(io.Discard)
+	root.SetArgs(strings.Fields("switch -n shop --image a/new --verify 0 --force --kubectl " + strings.Join(k, ",")))
+	err := root.ExecuteContext(t.Context())
+
+	calls := strings.Split(strings.TrimSpace(testutil.ReadFile(t, log)), "\n")
+	if last := calls[len(calls)-1]; !strings.HasPrefix(last, "annotate ") {
+		t.Fatalf("the command stopped at %q with the error %v, want it to reach its edit", last, err)
+	}
+	for i, call := range calls {
+		if slices.Contains(calls[:i], call) {
+			t.Errorf("kubectl ran again with %q", call)
 		}
 	}
 }

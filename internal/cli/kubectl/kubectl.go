@@ -76,6 +76,13 @@ const signalDelay = 2 * time.Second
 // Run runs kubectl with args, and returns its standard output. The argument "-"
 // stands for a file that holds input. The error includes kubectl's error message.
 func (c Command) Run(ctx context.Context, input string, args ...string) ([]byte, error) {
+	if cache := activeCache(ctx); cache != nil && args[0] == "get" {
+		return runOnce(cache, c.CommandLine(args...), func() ([]byte, error) { return c.run(ctx, input, args) })
+	}
+	return c.run(ctx, input, args)
+}
+
+func (c Command) run(ctx context.Context, input string, args []string) ([]byte, error) {
 	var stderr bytes.Buffer
 	cmd := c.command(ctx, &stderr, args)
 	if input != "" {

@@ -61,17 +61,19 @@ type PortForward struct {
 	// Address is the local loopback host:port that kubectl forwards.
 	Address string
 
-	cancel context.CancelFunc
+	cancel context.CancelFunc // nil if a cache owns the process
 	done   chan struct{}
 }
 
 // Done returns a channel that is closed when kubectl has exited.
 func (f *PortForward) Done() <-chan struct{} { return f.done }
 
-// Close stops kubectl and waits for it to exit.
+// Close stops kubectl and waits for it to exit, unless [WithCache] shares it.
 func (f *PortForward) Close() {
-	f.cancel()
-	<-f.done
+	if f.cancel != nil {
+		f.cancel()
+		<-f.done
+	}
 }
 
 // forwardTimeout limits the time for a port-forward to start. Starting one
@@ -82,6 +84,25 @@ const forwardTimeout = 20 * time.Second
 // pod/NAME or deployment/NAME, until the tunnel is closed or ctx is canceled.
 func (c Command) ForwardPort(ctx context.Context, namespace, target string, port int) (*PortForward, error) {
 	args := []string{"port-forward", "-n", namespace, "--address", "127.0.0.1", target, fmt.Sprintf(":%d", port)}
+	cache := activeCache(ctx)
+	if cache == nil {
+		return c.forward(ctx, args)
+	}
+
+	start := func() (*PortForward, error) { return c.forward(cache.lifetime, args) }
+	shared, err := runOnce(cache, c.CommandLine(args...), start)
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-shared.done: // kubectl exits if one of its connections fails
+		return c.forward(ctx, args)
+	default:
+		return &PortForward{Address: shared.Address, done: shared.done}, nil
+	}
+}
+
+func (c Command) forward(ctx context.Context, args []string) (*PortForward, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	f := &PortForward{cancel: cancel, done: make(chan struct{})}
 	listening := make(chan string, 1)

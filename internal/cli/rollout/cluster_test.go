@@ -345,6 +345,24 @@ func TestSwitchVerifiesImageThatIsInPlace(t *testing.T) {
 	}
 }
 
+func TestSwitchReadsAgainAfterItsEdit(t *testing.T) {
+	t.Parallel()
+	k, log := (&fakeCluster{}).kubectl(t)
+	ctx := kubectl.WithCache(t.Context())
+	sn, err := ReadNamespace(ctx, k, installation.Options{Namespace: "shop"})
+	testutil.NoError(t, err)
+	plan := sn.PlanSwitch("waypoint", "a/ours", false)
+	_, err = plan.Run(ctx, k, SwitchOptions{Log: io.Discard})
+	testutil.NoError(t, err)
+
+	calls := testutil.ReadFile(t, log)
+	for _, call := range []string{"namespace shop", ztunnelCall, "server_info"} {
+		if got := strings.Count(calls, call+"\n"); got < 2 {
+			t.Errorf("%q was read %d times, want it before and after the change; calls:\n%s", call, got, calls)
+		}
+	}
+}
+
 func TestRevertWatchesCountersOfEnvoy(t *testing.T) {
 	t.Parallel()
 	k, _ := (&fakeCluster{edits: []string{"go1.27", "BoringSSL"}}).kubectl(t)

@@ -19,12 +19,11 @@ import (
 type holdCheck struct {
 	*Effects
 	cluster *Snapshot
-	proxies map[waypointRef][]*proxyStatus // those that are ready
 }
 
 // newHoldCheck returns a check that adds its findings to e.
 func (sn *Snapshot) newHoldCheck(e *Effects) *holdCheck {
-	return &holdCheck{Effects: e, cluster: sn, proxies: map[waypointRef][]*proxyStatus{}}
+	return &holdCheck{Effects: e, cluster: sn}
 }
 
 // checkRestarts reports the configuration that is lost when steps restart a
@@ -137,9 +136,6 @@ func (c *holdCheck) addMistake(m *mistakeReport, replicas int) {
 
 // readyProxies returns the ready replicas of w, and reports what it cannot read.
 func (c *holdCheck) readyProxies(w waypointRef) []*proxyStatus {
-	if proxies, known := c.proxies[w]; known {
-		return proxies
-	}
 	proxies, err := c.cluster.readProxiesOf(w)
 	if err != nil {
 		addOnce(&c.NotChecked, "whether waypoint %s holds an earlier configuration: %s", w, oneLine(err))
@@ -150,7 +146,6 @@ func (c *holdCheck) readyProxies(w waypointRef) []*proxyStatus {
 			addOnce(&c.NotChecked, "whether pod %s holds an earlier configuration: %s", p.pod, oneLine(p.err))
 		}
 	}
-	c.proxies[w] = proxies
 	return proxies
 }
 

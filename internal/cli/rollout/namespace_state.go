@@ -58,7 +58,8 @@ type Snapshot struct {
 	// readDefaultImage returns the image that a ConfigMap sets for all waypoints,
 	// and that ConfigMap. The image is "" if there is none or it cannot be read.
 	readDefaultImage func() (image, source string)
-	// readProxies queries the admin ports of waypoint pods in this namespace.
+	// readProxies queries the admin ports of waypoint pods in this namespace, unless
+	// it has done so for the same pods.
 	readProxies func([]replicas.Pod) []*proxyStatus
 	// readControllers reads the namespace's Deployments and similar objects.
 	readControllers func() ([]kubeObject, map[string]error)

@@ -134,7 +134,7 @@ func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport,
 	} else {
 		w.defaultImage, w.defaultImageSource = sn.readDefaultImage()
 		r.checkWaypointPods(g, w)
-		r.proxies = readProxyStatuses(ctx, k, here.namespace, w.pods)
+		r.proxies = sn.in(here.namespace).readProxies(w.pods)
 	}
 	eastWest := g != nil && g.Spec.GatewayClassName == eastWestClass
 	if eastWest {
