@@ -70,6 +70,12 @@ func printCommit(log io.Writer, commit *rollout.Commit, notes []string) {
 	case 0:
 		printRemarks(log, &commit.Effects, notes)
 		say("Nothing is left to commit.")
+		// The command sees only the cluster, which --yes may have changed.
+		if commit.Gateway == "" {
+			say("If you have deleted the Gateway with --yes, commit the changes that it listed.")
+		} else if !commit.IsFromChart {
+			say("Commit the Gateway on standard output if your manifest differs, as it can after --yes.")
+		}
 		return
 	case 1:
 		say("This is the last commit.")
@@ -80,12 +86,10 @@ func printCommit(log io.Writer, commit *rollout.Commit, notes []string) {
 	printRemarks(log, &commit.Effects, notes)
 
 	switch {
-	case commit.ChangesGateway:
-		say("Commit the Gateway on standard output.")
 	case commit.RemovesGateway:
 		say("Remove the Gateway's manifest. Standard output still has it.")
-	case commit.Gateway != "":
-		say("The Gateway on standard output is unchanged.")
+	case commit.ChangesGateway, commit.Gateway != "" && !commit.IsFromChart:
+		say("Commit the Gateway on standard output.")
 	}
 	for _, edit := range commit.Edits {
 		fmt.Fprintln(log, "---")

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
 )
 
 // applyWithYAML runs apply in a cluster that answers only reads. Its Gateway is deployed,
@@ -77,5 +78,30 @@ func TestYAMLOutputStartsWithWholePlan(t *testing.T) {
 		"# plan: move Service cart from no waypoint to waypoint shop/cart-waypoint\n"
 	if err != nil || !strings.HasPrefix(stderr, want) {
 		t.Errorf("got error %v and:\n%s\nwant this first:\n%s", err, stderr, want)
+	}
+}
+
+// TestYAMLOutputAsksForGateway covers the Gateways that match the cluster's. After --yes,
+// they differ from the repository's.
+func TestYAMLOutputAsksForGateway(t *testing.T) {
+	const gateway, commit = "kind: Gateway", "# Commit the Gateway on standard output"
+	for _, c := range []struct {
+		name   string
+		commit rollout.Commit
+		want   string // empty if the output must not mention the Gateway
+	}{
+		{"with further commits", rollout.Commit{Left: 2, Gateway: gateway}, commit},
+		{"in the last commit", rollout.Commit{Left: 1, Gateway: gateway}, commit},
+		{"without a commit", rollout.Commit{Gateway: gateway}, commit},
+		{"to be deleted", rollout.Commit{Left: 1, Gateway: gateway, RemovesGateway: true}, "# Remove the Gateway's manifest"},
+		{"deleted", rollout.Commit{}, "# If you have deleted the Gateway with --yes"},
+		{"from the chart", rollout.Commit{Left: 1, Gateway: gateway, IsFromChart: true}, ""},
+	} {
+		var log strings.Builder
+		printCommit(&log, &c.commit, nil)
+		got := log.String()
+		if !strings.Contains(got, c.want) || strings.Contains(got, commit) != (c.want == commit) {
+			t.Errorf("%s: got:\n%swant %q", c.name, got, c.want)
+		}
 	}
 }

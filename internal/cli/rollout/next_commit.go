@@ -30,9 +30,14 @@ type Commit struct {
 	// Gateway is the whole manifest of the waypoint in YAML, whether or not it changes.
 	// It is empty if the waypoint neither exists nor is planned.
 	Gateway string
-	// ChangesGateway is true if Gateway must be committed, and RemovesGateway if its
-	// manifest must be removed instead.
-	ChangesGateway, RemovesGateway bool
+	// ChangesGateway is true if Gateway differs from the cluster's. Even if it does not,
+	// it may differ from the repository's, which a sync would restore.
+	ChangesGateway bool
+	// RemovesGateway is true if the Gateway's manifest must be removed.
+	RemovesGateway bool
+	// IsFromChart is true if istiod does not deploy the waypoint. No command edits its
+	// Gateway, whose manifest comes with the Deployment.
+	IsFromChart bool
 	// Edits lists the changes to other objects.
 	Edits []ManifestChange
 	// Commands lists what no manifest can do. They precede the commit's deployment.
@@ -62,6 +67,7 @@ func (sn *Snapshot) NextCommit(waypoint string, steps []KubectlStep) *Commit {
 	preparations := slices.Concat(c.uncommittedPolicies(steps), ManifestChanges(slices.Concat(admissions, targets)))
 	gateway := sn.plannedGateway(w, steps)
 	commit := &Commit{Gateway: sn.GatewayManifest(waypoint)}
+	commit.IsFromChart = sn.hasGateway(w) && sn.findGateway(waypoint).isManualGateway()
 	changesGateway := gateway != nil && encodeYAML(gateway) != commit.Gateway
 	needsPreparation := changesGateway || len(preparations) > 0
 
