@@ -137,6 +137,7 @@ func (mt *meshTest) testAccounts(ctx context.Context, t *testing.T) {
 		"held":           (*accountTest).heldService,
 		"held-move":      (*accountTest).heldServiceStays,
 		"held-envoy":     (*accountTest).envoyWithRejectedListener,
+		"from-envoy":     (*accountTest).denialAfterEnvoy,
 		"admitted":       (*accountTest).podsAdmitWaypoint,
 		"routed":         (*accountTest).backendOfOtherAccount,
 		"routed-away":    (*accountTest).backendInOtherNamespace,

@@ -51,7 +51,8 @@ These checks cover every namespace that uses the waypoint:
   istiod         each replica is connected to istiod
   configuration  no replica has rejected configuration
   extension      no plugin is skipped or failing open
-  failures       no requests are failing because of the waypoint
+  failures       no requests are failing because of the waypoint, and no setting
+                 would lift a denial of the last minute (only a warning)
   traffic        the replicas have handled requests (only a warning)
   route          the parents, Services and subsets of routes exist
   policy         every policy has a target and is in each replica's

@@ -183,6 +183,12 @@ func TestStatusOfCluster(t *testing.T) {
 		{name: "all requests fail elsewhere", fakeCluster: fakeCluster{top: traffic("#0", "#0", "empty_subset")}, want: "failures=warning", failing: cartHost},
 		{name: "some requests fail", fakeCluster: fakeCluster{top: traffic("#00", "#0", "endpoint_error")}, want: "failures=warning"},
 		{name: "failures have stopped", fakeCluster: fakeCluster{top: traffic("#0", "5", "tls_name")}, want: "failures=warning"},
+		{
+			name:        "denial that a setting would lift",
+			want:        "failures=warning",
+			text:        "If the request is legitimate, add the setting",
+			fakeCluster: fakeCluster{top: `,"liftable_denials":` + encodeJSON(liftable("web", "cart", "GOWAYPOINT_KEEP_ESCAPED_SLASHES").LiftableDenials)},
+		},
 		{name: "label with a typo", fakeCluster: fakeCluster{cartLabels: "istio.io/use-waypoint: typo"}, want: "binding=failed binding=warning", text: "shop/typo, which does not exist"},
 		{name: "canary with a typo", fakeCluster: fakeCluster{cartLabels: "istio.io/use-waypoint-canary: typo"}, want: "binding=warning"},
 		{name: "headless Service", fakeCluster: fakeCluster{objects: list{service(`"clusterIP":"None","selector":{"app":"db"}`)}}, want: "binding=warning", text: "is headless"},

@@ -138,6 +138,13 @@
 // The application's own errors do not count. A move is verified only if every moved
 // Service has responded.
 //
+// # Rule for the denials that a setting would lift
+//
+// One such denial returns to Envoy the traffic that a switch or a move has just taken from
+// it (liftable_denials.go). It undoes nothing else, and status only warns about it. The
+// watch takes at least eight samples if that Envoy has a policy with a path template or a
+// test of the forwarded address.
+//
 // # Rules for a switch
 //
 // A switch is undone in these cases (switch_traffic.go and switch_flow.go):
@@ -148,14 +155,6 @@
 //     clients reconnect to another waypoint. The end of a batch job looks the same.
 //   - A request fails with refused_config, with overload, with an extension's error,
 //     or because of malformed HTTP that Envoy forwards.
-//   - A setting would lift a denial (switch_denials.go).
-//
-// The last rule does not apply if the old pods have ever denied the same caller's
-// forwarded address, or an escaped slash for the same Service. If the old pods run
-// gowaypoint and cannot be read, such a denial is only a doubt. A request that would be
-// denied even with the setting only counts toward its client's share. The watch takes
-// at least eight samples if the old pods may lack the stricter rules, and a policy has
-// a path template or tests the forwarded address.
 //
 // A switch is kept, but not verified, if a client's 401s, 403s or denied gRPC calls stop
 // or clearly fall, if an active client falls silent, or if a failure's cause is unclear.

@@ -57,6 +57,7 @@ func (sn *Snapshot) podLabelSteps(
 			step := patchStep(templateOwner, nestJSONUnderPath(path, meta))
 			if waypoint != "" {
 				step.undo = new(patchStep(templateOwner, nestJSONUnderPath(path, p.waypointMetadata())))
+				step.movedPod = p
 			}
 			stepOf[key] = len(steps)
 			steps = append(steps, step)
@@ -70,6 +71,7 @@ func (sn *Snapshot) podLabelSteps(
 			inPlace := patchStep(p, jsonObject{"metadata": meta})
 			if waypoint != "" {
 				inPlace.undo = new(patchStep(p, jsonObject{"metadata": p.waypointMetadata()}))
+				inPlace.movedPod = p
 			}
 			inPlace.target = nil // the pod has no manifest
 			steps = append(steps, inPlace)
