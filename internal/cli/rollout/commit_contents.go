@@ -116,18 +116,30 @@ func (sn *Snapshot) keepMembersSteps(w waypointRef, steps []KubectlStep) (record
 
 	for _, account := range prepared.accountsOf(w) {
 		for _, o := range prepared.membersOf(w, account).optedOut {
-			if !after.object(o.key()).isLabeledFor(w) {
-				continue
-			}
-			record := jsonObject{previousWaypointAnnotation: o.Metadata.Labels[useWaypointLabel]}
-			if o.Kind == "Service" {
-				records = append(records, annotateStep(o, record))
-			} else if owner, path, err := sn.findPodTemplate(o); err == nil { // the plan has found it
-				records = append(records, patchStep(owner, nestJSONUnderPath(path, jsonObject{"annotations": record})))
+			if after.object(o.key()).isLabeledFor(w) {
+				records = append(records, sn.recordLabelSteps(o)...)
 			}
 		}
 	}
 	return records
+}
+
+// recordLabelSteps returns the steps that record the waypoint label of the Service or pod o
+// as its previous one, so that the label does not opt out of a move.
+func (sn *Snapshot) recordLabelSteps(o *kubeObject) []KubectlStep {
+	label, isLabeled := o.Metadata.Labels[useWaypointLabel]
+	if !isLabeled {
+		return nil
+	}
+	record := jsonObject{previousWaypointAnnotation: label}
+	if o.Kind == "Service" {
+		return []KubectlStep{annotateStep(o, record)}
+	}
+	owner, path, err := sn.findPodTemplate(o)
+	if err != nil { // the plan has found it
+		return nil
+	}
+	return []KubectlStep{patchStep(owner, nestJSONUnderPath(path, jsonObject{"annotations": record}))}
 }
 
 // isPinned reports whether the waypoint label of o only keeps it in place until its move.

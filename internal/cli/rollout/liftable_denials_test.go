@@ -166,8 +166,8 @@ func TestSwitchWithoutWatchActsAtOnce(t *testing.T) {
 	})
 }
 
-// TestDenialMovesBackOnlyWhatLeftEnvoy runs each command, and then the steps that a denial
-// for the given destination calls for.
+// TestDenialMovesBackOnlyWhatLeftEnvoy runs each command, the steps that a denial for the
+// given destination calls for, and the command again.
 func TestDenialMovesBackOnlyWhatLeftEnvoy(t *testing.T) {
 	const (
 		restored = "The labels were restored"
@@ -193,6 +193,7 @@ func TestDenialMovesBackOnlyWhatLeftEnvoy(t *testing.T) {
 		{name: "beside a first waypoint", labeled: "services", edit: addDirect, outcome: partly, stay: "direct"},
 		{name: "at that first waypoint", labeled: "services", edit: addDirect, denied: "direct.shop.svc.cluster.local", stay: "cart direct"},
 		{name: "beside the pods' first waypoint", labeled: "namespace", command: "apply own cart 100 all", outcome: partly, stay: "cart-0"},
+		{name: "labeled, beside the pods' first waypoint", labeled: "services", command: "apply own cart 10 all", outcome: partly, stay: "cart-0"},
 		{name: "at the pods' first waypoint", labeled: "namespace", command: "apply own cart 100 all", denied: "direct-http", stay: "cart cart-0"},
 		{name: "for pods from Envoy", labeled: "namespace", edit: forAll, command: "apply own cart 100 all", denied: "direct-http", outcome: restored},
 	} {
@@ -201,7 +202,9 @@ func TestDenialMovesBackOnlyWhatLeftEnvoy(t *testing.T) {
 			if c.edit != "" {
 				r.write(byHand, "%s", c.edit)
 			}
-			m := r.sync().move(cmp.Or(c.command, "apply own cart 100"))
+			command := cmp.Or(c.command, "apply own cart 100")
+			m := r.sync().move(command)
+			moved := r.usersOf("own")
 
 			counters := liftable("web", "cart", proxysetting.KeepEscapedSlashes)
 			counters.LiftableDenials[0].Service = cmp.Or(c.denied, cartHost)
@@ -212,17 +215,27 @@ func TestDenialMovesBackOnlyWhatLeftEnvoy(t *testing.T) {
 				outcome = m.toEnvoy.outcome
 			}
 
-			var stay []string
-			for _, key := range []string{"Service shop/cart", "Service shop/direct", "Pod shop/cart-0"} {
-				if o := r.live.object(key); o != nil && o.isLabeledFor(w) {
-					stay = append(stay, o.Metadata.Name)
-				}
-			}
-			if got := strings.Join(stay, " "); got != c.stay || outcome != c.outcome {
+			if got := r.usersOf("own"); got != c.stay || outcome != c.outcome {
 				t.Errorf("%q stay, with the outcome %q; want %q and %q", got, outcome, c.stay, c.outcome)
+			}
+
+			r.move(command)
+			if got := r.usersOf("own"); got != moved {
+				t.Errorf("after a repetition, %q use the waypoint, want %q", got, moved)
 			}
 		})
 	}
+}
+
+// usersOf lists the objects of the account cart whose labels name the waypoint.
+func (r *repository) usersOf(waypoint string) string {
+	var names []string
+	for _, key := range []string{"Service shop/cart", "Service shop/direct", "Pod shop/cart-0"} {
+		if o := r.live.object(key); o != nil && o.isLabeledFor(waypointRef{"shop", waypoint}) {
+			names = append(names, o.Metadata.Name)
+		}
+	}
+	return strings.Join(names, " ")
 }
 
 // move runs a command for the waypoint own, and returns the traffic that it has moved.
