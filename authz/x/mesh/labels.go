@@ -22,7 +22,7 @@ const (
 	LabelDataplaneMode        = "istio.io/dataplane-mode"
 	LabelInjection            = "istio-injection"
 	LabelRevision             = "istio.io/rev"
-	LabelInject               = "sidecar.istio.io/inject" // also an annotation
+	LabelInject               = "sidecar.istio.io/inject" // before Istio 1.33, also an annotation
 )
 
 // Selects reports whether labels has every key and value of selector. An empty

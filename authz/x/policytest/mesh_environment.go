@@ -55,7 +55,7 @@ func (t *MeshUnderTest) newRunner(release string, coverage *coverageTracker) (*p
 		if err != nil {
 			return nil, err
 		}
-		mesh.Manifests = t.Manifests.WithRelease(v, !istio.NamesPatch(release))
+		mesh.Manifests = t.Manifests.WithNamedRelease(release)
 		mesh.TargetOptions.Version = v
 	}
 

@@ -35,9 +35,16 @@ func (rf *releaseFlag) parse() (istio.Version, error) {
 }
 
 // release returns the Istio release to emulate, and whether its patch number is open.
-// That is the one in --istio, if cmd has that flag, or else that of the cluster. The cluster
-// also supplies the patch number for a minor version in the flag.
 func (ci *clusterInput) release(cmd *cobra.Command) (v istio.Version, anyPatch bool) {
+	name := ci.releaseName(cmd)
+	// The command has checked its flag. A cluster may run a build without a number.
+	v, _ = istio.ParseVersion(name)
+	return v, !istio.NamesPatch(name)
+}
+
+// releaseName returns the version in --istio, if cmd has that flag, or else that of the
+// cluster. The cluster also supplies the patch number for a minor version in the flag.
+func (ci *clusterInput) releaseName(cmd *cobra.Command) string {
 	var name string
 	if flag := cmd.Flags().Lookup("istio"); flag != nil {
 		name = flag.Value.String()
@@ -45,9 +52,7 @@ func (ci *clusterInput) release(cmd *cobra.Command) (v istio.Version, anyPatch b
 	if ci.mesh != nil && (name == "" || isMinorVersionOf(name, ci.mesh.Version)) {
 		name = ci.mesh.Version
 	}
-	// The command has checked its flag. A cluster may run a build without a number.
-	v, _ = istio.ParseVersion(name)
-	return v, !istio.NamesPatch(name)
+	return name
 }
 
 // isMinorVersionOf reports whether name is the minor version of release, without a patch number.

@@ -108,3 +108,23 @@ func TestSidecarMTLSAndPortExclusions(t *testing.T) {
 		},
 	})
 }
+
+// TestInjectAnnotationDependsOnRelease covers a pod that opts out of its sidecar with an
+// annotation, which Istio 1.33 ignores. A sidecar enforces the policy that denies everything.
+func TestInjectAnnotationDependsOnRelease(t *testing.T) {
+	const (
+		optOut = `sidecar.istio.io/inject: "false"`
+		check  = "check m.yaml --for Service/shop/cart --source cluster.local/ns/shop/sa/web"
+	)
+	meshWith := func(labels, annotations string) map[string]string {
+		return filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
+			policyYAML("none", cartSelector), annotatedDeploymentYAML("cart", labels, annotations))
+	}
+	runCommandCases(t, []commandCase{
+		{"annotation", meshWith("", optOut), check, exitOK, "ALLOW"},
+		{"annotation in 1.32", meshWith("", optOut), check + " --istio 1.32.9", exitOK, "ALLOW"},
+		{"annotation in 1.33", meshWith("", optOut), check + " --istio 1.33", exitDenied, "DENY"},
+		{"annotation in a prerelease", meshWith("", optOut), check + " --istio 1.33.0-beta.1", exitDenied, "DENY"},
+		{"label in 1.33", meshWith(optOut, ""), check + " --istio 1.33", exitOK, "ALLOW"},
+	})
+}
