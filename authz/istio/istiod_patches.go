@@ -40,10 +40,14 @@ func (c istiodChange) releases() []Version {
 	}
 }
 
-// ChangesAtAnyProxy is like [Version.ChangesAtZtunnel], but also returns the ways in which
-// a waypoint, sidecar or gateway enforces p differently.
+// ChangesAtAnyProxy returns the results of [Version.ChangesAtZtunnel] and [Version.ChangesInIstiod].
 func (v Version) ChangesAtAnyProxy(p *Policy, trustDomains []string) []PatchChange {
-	changes := v.ChangesAtZtunnel(p, trustDomains)
+	return append(v.ChangesAtZtunnel(p, trustDomains), v.ChangesInIstiod(p)...)
+}
+
+// ChangesInIstiod returns the ways in which istiod translates p differently in other patch
+// releases of v's minor version.
+func (v Version) ChangesInIstiod(p *Policy) (changes []PatchChange) {
 	for c := range ztunnelDryRun + 1 {
 		since, other, ok := v.across(c.releases())
 		if !ok {

@@ -2,24 +2,26 @@ package policydiff
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// OtherPatchReleases returns the patch releases of v's minor version in which ztunnel
-// would enforce a policy of sets differently than in v. It has one for each such change.
+// OtherPatchReleases returns the patch releases of v's minor version that would enforce a
+// policy of sets differently than v. It has one for each such change, except for those that
+// affect only requests with a lowercase method.
 func OtherPatchReleases(v istio.Version, sets ...*manifest.Set) (others []istio.Version) {
 	add := func(change istio.PatchChange) {
-		if !slices.Contains(others, change.Other) {
+		if !change.NeedsLowercaseMethod && !slices.Contains(others, change.Other) {
 			others = append(others, change.Other)
 		}
 	}
 	for _, set := range sets {
 		domains := set.TrustDomains()
 		for i := range set.Policies {
-			for _, change := range v.ChangesAtZtunnel(&set.Policies[i].Policy, domains) {
+			for _, change := range v.ChangesAtAnyProxy(&set.Policies[i].Policy, domains) {
 				add(change)
 			}
 		}
@@ -31,11 +33,11 @@ func OtherPatchReleases(v istio.Version, sets ...*manifest.Set) (others []istio.
 }
 
 // InEachRelease returns a copy of set for each patch release that it may run, as far as
-// ztunnel enforces its policies differently. The first has the release that set emulates.
+// they enforce its policies differently. The first has the release that set emulates.
 // If there is no other, the result is set itself.
 func InEachRelease(set *manifest.Set) []*manifest.Set {
 	var others []istio.Version
-	if len(set.Mesh.Releases()) > 1 {
+	if set.Mesh.Version == istio.Newest || set.Mesh.AnyPatch {
 		others = OtherPatchReleases(set.Mesh.Version, set)
 	}
 	if len(others) == 0 {
@@ -54,7 +56,18 @@ type releaseDependency struct {
 	policy policyName
 	// isPeerAuthentication is false if policy is an AuthorizationPolicy.
 	isPeerAuthentication bool
+	// isInIstiod is false if the change is in what ztunnel enforces.
+	isInIstiod bool
 	istio.PatchChange
+}
+
+// cause describes the change for a message.
+func (d *releaseDependency) cause() string {
+	how := "ztunnel enforces"
+	if d.isInIstiod {
+		how = "istiod translates"
+	}
+	return fmt.Sprintf("%v changed how %s %s of %s", d.Since, how, d.Subject, d.name())
 }
 
 // name returns the name of the policy for a message.
@@ -92,8 +105,8 @@ func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Versi
 	if emulated == istio.Newest || emulated > other {
 		later = Pair[PolicyRevision]{before, after}
 	}
-	changes := map[policyName]istio.PatchChange{}
-	var atZtunnel Pair[[]istio.Policy]
+	dependencies := map[policyName]releaseDependency{}
+	var dependent Pair[[]istio.Policy]
 	var candidates []releaseDependency // which count only if the results differ
 	for side, revision := range later.all() {
 		ev, err := newRevisionEvaluator(revision, &o)
@@ -103,14 +116,12 @@ func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Versi
 		domains := revision.Manifests.NewTarget(revision.Options.TargetOptions).TrustDomains
 		var affected []istio.Policy
 		for _, p := range ev.enforcedPolicies {
-			all := emulated.ChangesAtZtunnel(&p, domains)
-			i := slices.IndexFunc(all, func(c istio.PatchChange) bool { return c.Other == other })
-			if i >= 0 && ev.isEnforcedByZtunnel(&p) {
-				changes[nameOf(&p)] = all[i]
+			if dependency, ok := ev.dependencyOf(&p, emulated, other, domains); ok {
+				dependencies[nameOf(&p)] = dependency
 				affected = append(affected, p)
 			}
 		}
-		atZtunnel.set(side, affected)
+		dependent.set(side, affected)
 
 		for _, dependency := range mtlsDependencies(emulated, revision.Manifests) {
 			if dependency.Other == other && !slices.Contains(candidates, dependency) {
@@ -119,13 +130,13 @@ func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Versi
 		}
 	}
 
-	edits, policies := diffPolicies(atZtunnel.Before, atZtunnel.After)
+	edits, policies := diffPolicies(dependent.Before, dependent.After)
 	var edited []releaseDependency
 	for _, e := range edits {
-		edited = append(edited, releaseDependency{policy: e.policy(), PatchChange: changes[e.policy()]})
+		edited = append(edited, dependencies[e.policy()])
 	}
 	for _, p := range policies {
-		candidates = append(candidates, releaseDependency{policy: nameOf(&p), PatchChange: changes[nameOf(&p)]})
+		candidates = append(candidates, dependencies[nameOf(&p)])
 	}
 	// An edited policy is the likelier cause. Without one, an unchanged policy can hide
 	// the effect of another edit in only one release.
@@ -141,6 +152,24 @@ func dependsOnRelease(before, after PolicyRevision, o Options, other istio.Versi
 		return nil, err
 	}
 	return candidates, nil
+}
+
+// dependencyOf returns a way in which the release other enforces p differently than emulated
+// does, on the paths of ev. It returns false if there is none.
+func (ev *evaluator) dependencyOf(
+	p *istio.Policy, emulated, other istio.Version, trustDomains []string,
+) (releaseDependency, bool) {
+	for _, c := range emulated.ChangesAtZtunnel(p, trustDomains) {
+		if c.Other == other && ev.isEnforcedByZtunnel(p) {
+			return releaseDependency{policy: nameOf(p), PatchChange: c}, true
+		}
+	}
+	for _, c := range emulated.ChangesInIstiod(p) {
+		if c.Other == other && !c.NeedsLowercaseMethod {
+			return releaseDependency{policy: nameOf(p), isInIstiod: true, PatchChange: c}, true
+		}
+	}
+	return releaseDependency{}, false
 }
 
 // haveSameChanges reports whether [Compare] finds the same changes for a and b, which

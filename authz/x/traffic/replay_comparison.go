@@ -75,7 +75,7 @@ func (c *Comparison) Compare(e *LogEntry, before, after ReplayResult) (Change, b
 	found := c.findCause(e, &before, &after)
 	if found == nil && slices.ContainsFunc(c.releases, func(in *Comparison) bool { return in.mayChange(e) }) {
 		found = &policydiff.PossibleChange{
-			Cause:     "ztunnel enforces the policies differently in some patch releases of Istio",
+			Cause:     "the policies are enforced differently in some patch releases of Istio",
 			DependsOn: "patch release of Istio",
 			Remedy:    string(proxypath.Release) + " is not known: " + proxypath.StepToNameRelease,
 		}

@@ -244,7 +244,7 @@ func TestReplayComparesAuthenticationAndSettings(t *testing.T) {
 		{"a return to Envoy", editAndLog("/cart", onImage(gowaypointImage), onImage("")), compareWithOld, exitDenied, settingChanged},
 		{"a new tag", editAndLog("/cart", onImage(gowaypointImage), onImage(gowaypointImage+"1")), compareWithOld, exitOK, noDecisionsChanged},
 
-		{"any patch release", emptySelector, compareWithOld, exitDenied, "ztunnel enforces the policies differently in some patch releases"},
+		{"any patch release", emptySelector, compareWithOld, exitDenied, "the policies are enforced differently in some patch releases"},
 		{"an old patch release", emptySelector, compareWithOld + " --istio 1.32.0", exitDenied, "UNKNOWN -> ALLOWED"},
 		{"a new patch release", emptySelector, compareWithOld + " --istio 1.32.3", exitOK, noDecisionsChanged},
 	})

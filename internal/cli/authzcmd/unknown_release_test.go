@@ -172,6 +172,27 @@ func TestDiffDoubtsOnlyWhereReleasesDisagree(t *testing.T) {
 	})
 }
 
+// TestDiffTriesChangesInIstiod edits policies that only a waypoint enforces.
+func TestDiffTriesChangesInIstiod(t *testing.T) {
+	const depends = "depends on the patch release"
+	denying := func(name, rule string) string {
+		return meshWithWaypoint(waypointWithImage("")) + policyYAML(name, cartTargetRef+", action: DENY, rules: ["+rule+"]")
+	}
+	method := func(name string) string { return "{to: [{operation: {methods: [" + name + "]}}]}" }
+	host := func(name string) string { return "{when: [{key: 'request.headers[host]', values: [" + name + "]}]}" }
+	methodCase := diffSides(denying("p", method("post")), denying("p", method("POST")))
+	hostCase := diffSides(denying("p", host("Cart")), denying("p", host("cart")))
+	const diff = diffFiles + " --istio 1.31"
+	runCommandCases(t, []commandCase{
+		{"case of a method", methodCase, diff, exitError, "1.31.2 changed how istiod translates the methods of shop/p"},
+		{"case of a host", hostCase, diff, exitError, "1.31.4 changed how istiod translates the hosts of shop/p"},
+		{"older patch", hostCase, diff + ".3", exitDenied, "!" + depends},
+		{"newer patch", hostCase, diff + ".4", exitOK, "no decision changes"},
+		{"rename", diffSides(denying("a", host("Cart")), denying("b", host("Cart"))), diff, exitOK, "no decision changes"},
+		{"uppercase methods", diffSides(denying("p", method("POST")), denying("p", method("PUT"))), diff, exitDenied, "!" + depends},
+	})
+}
+
 // TestSuggestTriesEveryPatchRelease has a Service that only the newer releases close.
 func TestSuggestTriesEveryPatchRelease(t *testing.T) {
 	const suggest = "suggest -f m.yaml log"
