@@ -193,6 +193,30 @@ func TestDiffTriesChangesInIstiod(t *testing.T) {
 	})
 }
 
+// TestDiffOfAddressesAtOlderEnvoyWaypoint has an edit that opens /admin only on such a waypoint.
+func TestDiffOfAddressesAtOlderEnvoyWaypoint(t *testing.T) {
+	const (
+		admin    = "to: [{operation: {paths: [/admin]}}]"
+		fromAll  = "from: [{source: {ipBlocks: [0.0.0.0/0, '::/0']}}], " + admin
+		internal = "an Envoy waypoint tests an internal address"
+		diff     = diffFiles + " --istio 1.31"
+	)
+	denying := func(image, name, rule string) string {
+		return meshWithWaypoint(waypointWithImage(image)) + policyYAML(name, cartTargetRef+", action: DENY, rules: [{"+rule+"}]")
+	}
+	edit := func(image string) map[string]string {
+		return diffSides(denying(image, "p", admin), denying(image, "p", fromAll))
+	}
+	runCommandCases(t, []commandCase{
+		{"minor version", edit(""), diff, exitError, internal},
+		{"older patch", edit(""), diff + ".3", exitError, internal},
+		{"newer patch", edit(""), diff + ".4", exitOK, "no decision changes"},
+		{"no version", edit(""), diffFiles, exitOK, "no decision changes"},
+		{"gowaypoint", edit("example.com/gowaypoint:1"), diff, exitOK, "no decision changes"},
+		{"rename", diffSides(denying("", "a", fromAll), denying("", "b", fromAll)), diff, exitOK, "no decision changes"},
+	})
+}
+
 // TestSuggestTriesEveryPatchRelease has a Service that only the newer releases close.
 func TestSuggestTriesEveryPatchRelease(t *testing.T) {
 	const suggest = "suggest -f m.yaml log"
