@@ -5,6 +5,20 @@ import (
 	"testing"
 )
 
+// TestSuggestExampleReadsDefaultFormat runs the help's example on a log without identities.
+func TestSuggestExampleReadsDefaultFormat(t *testing.T) {
+	const line = `[2026-10-01T12:00:00.000Z] "GET /items HTTP/1.1" 200 - via_upstream - "-" 0 5 2 1 "-" "curl/8" "id" "cart" ` +
+		`"envoy://connect_originate/10.0.0.9:8080" inbound-vip|80|http|cart.shop.svc.cluster.local ` +
+		`envoy://internal_client_address/ 10.96.0.5:80 10.0.0.2:4000 - default` + "\n"
+	_, example, _ := strings.Cut(suggestCommand().Example, "| waypoint authz ")
+	example, _, _ = strings.Cut(example, " - > ")
+	cluster := fakeKubectl(t, sharedCluster(ownedPod("front", "kind: ReplicaSet, name: front", "app: front", "10.0.0.2"))...)
+	kubectl := strings.TrimPrefix(cluster, " --cluster")
+	runCommandCases(t, []commandCase{
+		{"example", oneFile("log", line), example + " log" + kubectl, exitOK, "- cluster.local/ns/shop/sa/own"},
+	})
+}
+
 func TestSuggestNeedsIdentities(t *testing.T) {
 	const (
 		anonymous = `{"method":"GET","path":"/items","code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local",` +
