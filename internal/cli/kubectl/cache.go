@@ -9,7 +9,8 @@ import (
 type cache struct {
 	lifetime context.Context
 	end      context.CancelFunc
-	results  sync.Map // by command line
+	results  sync.Map       // by command line
+	forwards sync.WaitGroup // the shared port-forwards that still run
 }
 
 type cacheKey struct{}
@@ -22,11 +23,13 @@ func WithCache(ctx context.Context) context.Context {
 	return context.WithValue(ctx, cacheKey{}, &cache{lifetime: lifetime, end: end})
 }
 
-// EndCache makes later commands in ctx read the cluster again, and stops the shared
-// port-forwards. It does nothing if ctx has no cache.
+// EndCache makes later commands in ctx read the cluster again. It stops the shared
+// port-forwards and waits for them, because only on Linux would they end with this
+// process. It does nothing if ctx has no cache.
 func EndCache(ctx context.Context) {
-	if c := activeCache(ctx); c != nil {
+	if c, ok := ctx.Value(cacheKey{}).(*cache); ok {
 		c.end()
+		c.forwards.Wait()
 	}
 }
 

@@ -50,7 +50,11 @@ func TestCacheSharesPortForward(t *testing.T) {
 	}
 
 	EndCache(ctx)
-	<-second.Done()
+	select {
+	case <-second.Done():
+	default:
+		t.Error("kubectl still runs after EndCache")
+	}
 }
 
 func TestCacheReplacesPortForwardThatHasEnded(t *testing.T) {

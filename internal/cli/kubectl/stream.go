@@ -89,8 +89,13 @@ func (c Command) ForwardPort(ctx context.Context, namespace, target string, port
 		return c.forward(ctx, args)
 	}
 
-	start := func() (*PortForward, error) { return c.forward(cache.lifetime, args) }
-	shared, err := runOnce(cache, c.CommandLine(args...), start)
+	shared, err := runOnce(cache, c.CommandLine(args...), func() (*PortForward, error) {
+		f, err := c.forward(cache.lifetime, args)
+		if err == nil {
+			cache.forwards.Go(func() { <-f.done })
+		}
+		return f, err
+	})
 	if err != nil {
 		return nil, err
 	}
