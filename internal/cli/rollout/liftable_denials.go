@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/waypointpod"
 	"github.com/gowaypoint/gowaypoint/internal/cli/top"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
@@ -22,6 +23,15 @@ const sparseRounds = 8
 
 // maxDenialsShown limits the lines for each setting, so that one cannot hide the other.
 const maxDenialsShown = 5
+
+// isReadyEnvoy reports whether the replica is ready and runs Envoy. The name of its image
+// counts only if it could not be queried.
+func (p *proxyStatus) isReadyEnvoy() bool {
+	if p.version == "" {
+		return p.ready && waypointpod.RunsEnvoy(p.image)
+	}
+	return p.ready && p.isEnvoy
+}
 
 // hasStricterRule reports whether the replica has an RBAC matcher with which gowaypoint
 // can deny more than Envoy.

@@ -243,6 +243,11 @@ func (r *repository) move(command string) movedTraffic {
 	sn := (&scenario{t: r.t, objects: r.live, version: "1.31.0"}).snapshot("shop")
 	p := planIn(sn, command)
 	testutil.NoError(r.t, p.err)
+	sn.readProxies = func([]replicas.Pod) []*proxyStatus {
+		old := cmp.Or(sn.findGateway("waypoint"), sn.findGateway("own"))
+		image := cmp.Or(old.Metadata.Annotations[proxyImageAnnotation], "istio/proxyv2")
+		return []*proxyStatus{{ready: true, image: image}}
+	}
 	m := sn.findMovedTraffic(waypointRef{"shop", "own"}, p.steps)
 	r.execute(p)
 	return m
@@ -272,16 +277,25 @@ func TestDenialRestoresImageOfEnvoy(t *testing.T) {
 	}
 }
 
-func TestReplicasOutrankNameOfImage(t *testing.T) {
-	for image, isEnvoy := range map[string]bool{"a/patched": true, "a/proxyv2": false} {
+func TestTrafficReturnsOnlyToReadyEnvoy(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		proxies []*proxyStatus
+		want    bool
+	}{
+		{"Envoy under another name", []*proxyStatus{{ready: true, image: "a/patched", version: "1", isEnvoy: true}}, true},
+		{"gowaypoint under Envoy's name", []*proxyStatus{{ready: true, image: "a/proxyv2", version: "1"}}, false},
+		{"Envoy cannot be queried", []*proxyStatus{{ready: true, image: "a/proxyv2"}}, true},
+		{"gowaypoint cannot be queried", []*proxyStatus{{ready: true, image: "a/ours"}}, false},
+		{"Envoy is not ready", []*proxyStatus{{image: "a/proxyv2", version: "1", isEnvoy: true}}, false},
+		{"Envoy crashes", []*proxyStatus{{image: "a/proxyv2"}}, false},
+		{"no pod runs", nil, false},
+	} {
 		r := newShop(t, byHand, byHand, "namespace")
-		r.write(byHand, "annotate Gateway shop/waypoint %s=%s", proxyImageAnnotation, image)
-		sn := (&scenario{t: t, objects: r.sync().live}).snapshot("shop")
-		sn.readProxies = func([]replicas.Pod) []*proxyStatus {
-			return []*proxyStatus{{ready: true, version: "1", isEnvoy: isEnvoy}}
-		}
-		if got := new(movedTraffic).addIfEnvoy(sn, waypointRef{"shop", "waypoint"}, cartHost); got != isEnvoy {
-			t.Errorf("with the image %s, the waypoint counts as Envoy = %v, want %v", image, got, isEnvoy)
+		sn := (&scenario{t: t, objects: r.live}).snapshot("shop")
+		sn.readProxies = func([]replicas.Pod) []*proxyStatus { return c.proxies }
+		if got := new(movedTraffic).addIfEnvoy(sn, waypointRef{"shop", "waypoint"}, cartHost); got != c.want {
+			t.Errorf("%s: a denial moves the traffic back = %v, want %v", c.name, got, c.want)
 		}
 	}
 }
@@ -331,7 +345,8 @@ func TestRunWaitsForRareDenial(t *testing.T) {
 			sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
 			testutil.NoError(t, err)
 			sn.readProxies = func([]replicas.Pod) []*proxyStatus {
-				return []*proxyStatus{{policies: &loadedPolicies{listeners: []byte(c.listeners)}}}
+				policies := &loadedPolicies{listeners: []byte(c.listeners)}
+				return []*proxyStatus{{ready: true, version: "1", isEnvoy: true, policies: policies}}
 			}
 
 			steps := []KubectlStep{labelStep(&sn.Services[0], jsonObject{useWaypointLabel: "waypoint"})}
