@@ -300,6 +300,29 @@ func TestTrafficReturnsOnlyToReadyEnvoy(t *testing.T) {
 	}
 }
 
+// Istio ignores the label of a Service whose namespace the waypoint does not allow.
+func TestWaypointThatExcludesNamespaceIsNoWayBack(t *testing.T) {
+	for from, want := range map[string]int{"All": 1, "Same": 0} {
+		r := newShop(t, byHand, byHand, "nothing")
+		r.write(byHand, "label Namespace /infra istio.io/dataplane-mode=ambient")
+		r.write(byHand, "patch Gateway infra/shared {spec: {gatewayClassName: istio-waypoint, listeners: "+
+			"[{name: mesh, port: 15008, protocol: HBONE, allowedRoutes: {namespaces: {from: %s}}}]}}", from)
+		r.write(byHand, "label Namespace /shop istio.io/use-waypoint=shared")
+		r.write(byHand, "label Namespace /shop istio.io/use-waypoint-namespace=infra")
+		sn := (&scenario{t: t, objects: r.sync().live, version: "1.31.0"}).snapshot("shop")
+		p := planIn(sn, "apply own cart 100")
+		testutil.NoError(t, p.err)
+		sn.in("infra").readProxies = func([]replicas.Pod) []*proxyStatus {
+			return []*proxyStatus{{ready: true, version: "1", isEnvoy: true}}
+		}
+
+		m := sn.findMovedTraffic(waypointRef{"shop", "own"}, p.steps)
+		if len(m.toEnvoy.undo) != want {
+			t.Errorf("with routes from %s, a denial moves %d Services back, want %d", from, len(m.toEnvoy.undo), want)
+		}
+	}
+}
+
 func TestCanaryThatKeepsShareOffersRollback(t *testing.T) {
 	c := newCommitCase(t, byHand, "namespace", getAtGateway)
 	start := c.clone()

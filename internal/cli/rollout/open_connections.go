@@ -11,7 +11,14 @@ import (
 func (sn *Snapshot) hasWaypoint(o *kubeObject) bool {
 	w := sn.effectiveWaypoint(o)
 	g, missing := sn.gateway(w)
-	return w != noWaypoint && !missing && (g == nil || g.takes(o.trafficType()))
+	if w == noWaypoint || missing {
+		return false
+	}
+	if g == nil {
+		return true // It could not be read.
+	}
+	allowsNamespace := w.namespace == sn.namespaceName() || g.allows(&sn.Namespace)
+	return allowsNamespace && g.takes(o.trafficType())
 }
 
 // OpenConnectionAdvice says what to restart if steps make the named waypoint the first
