@@ -86,6 +86,9 @@ type Failure struct {
 	// ZtunnelCertificateExpired is true if the endpoint is unreachable because its
 	// ztunnel has presented an expired certificate.
 	ZtunnelCertificateExpired bool `json:"ztunnel_certificate_expired,omitempty"`
+	// LacksRevocationList is true if the endpoint is unreachable because the waypoint has no
+	// current revocation list for the issuer of its ztunnel's certificate.
+	LacksRevocationList bool `json:"lacks_revocation_list,omitempty"`
 	// Held is not empty if the request used the last valid configuration of its
 	// Service instead of the newest. It is a clause that says why.
 	Held string `json:"held,omitempty"`

@@ -35,6 +35,7 @@ func (facts *Facts) diagnoseConnectFailure(f *failures.Failure) {
 	// TLS to the endpoint itself is part of the last hop.
 	withZtunnel := throughTunnel && (!withTLS || facts.isBeforeLastHop(connectErr.Hop))
 	statusErr, hasStatus := errors.AsType[*hbone.StatusError](facts.Err)
+	_, lacksList := errors.AsType[*identity.NoCurrentCRLError](facts.Err)
 	switch {
 	case hasStatus: // a response from the endpoint's ztunnel
 		switch statusErr.Status {
@@ -47,6 +48,8 @@ func (facts *Facts) diagnoseConnectFailure(f *failures.Failure) {
 		facts.diagnoseClosedPort(f)
 	case withZtunnel && identity.IsExpired(facts.Err):
 		f.ZtunnelCertificateExpired = true
+	case withZtunnel && lacksList:
+		f.LacksRevocationList = true
 	case connectErr.Step == "TLS" && withTLS:
 		f.Cause = classifyTLSError(facts.Err)
 		if verifyErr, ok := errors.AsType[*identity.VerifyError](facts.Err); ok {

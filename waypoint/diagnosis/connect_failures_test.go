@@ -14,6 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
@@ -142,6 +144,32 @@ func TestExpiredCertificateOfApplicationIsNotBlamedOnZtunnel(t *testing.T) {
 		failure.Err = &cluster.ConnectError{Step: "TLS", Err: expired, Hop: hop}
 		if got := failure.DiagnoseFailure().ZtunnelCertificateExpired; got != want {
 			t.Errorf("hop %d: ZtunnelCertificateExpired = %t, want %t", hop, got, want)
+		}
+	}
+}
+
+func TestMissingRevocationListForEndpointIsAProblem(t *testing.T) {
+	withTLS := compiled.Hop{TLS: &compiled.ClientTLS{}}
+	pod := &compiled.Endpoint{
+		Address: netip.MustParseAddrPort("192.0.2.3:443"),
+		Weight:  1,
+		Hops:    []compiled.Hop{{Dial: "192.0.2.3:15008"}, withTLS, {Connect: &compiled.ConnectRequest{}}, withTLS},
+	}
+	noList := &identity.VerifyError{Err: &identity.NoCurrentCRLError{Err: errors.New("no revocation list")}}
+	// The application's own TLS has the lists of its DestinationRule, not those of the mesh.
+	for hop, want := range map[int]bool{2: true, 4: false} {
+		log := NewLog(eventlog.New(nil))
+		log.Handshakes = &problems.HandshakeMonitor{}
+		facts := failureAt(t, pod, nil)
+		facts.Err = &cluster.ConnectError{Step: "TLS", Err: noList, Hop: hop}
+		log.Diagnose(facts)
+
+		if hint := facts.Record.Failure.Hint(); strings.Contains(hint, "ca-crl.pem") != want {
+			t.Errorf("hop %d: hint = %q, want the advice to renew the mesh's lists: %t", hop, hint, want)
+		}
+		all := log.Handshakes.Problems()
+		if isReported := len(all) == 1 && all[0].LacksRevocationList; isReported != want {
+			t.Errorf("hop %d: Problems() = %+v, want one for the list: %t", hop, all, want)
 		}
 	}
 }

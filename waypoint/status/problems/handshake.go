@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 )
 
@@ -48,7 +49,7 @@ type HandshakeMonitor struct {
 type handshakeState struct {
 	clientCertRejections handshakeFailures // the waypoint rejected a client
 	proxyCertRejections  handshakeFailures // a client rejected the waypoint
-	revocationListMisses handshakeFailures // the waypoint had no current list for a client's issuer
+	revocationListMisses handshakeFailures // the waypoint had no current list for a peer's issuer
 	openConns            int               // whose handshakes have succeeded
 	lastOpenedAt         time.Time
 	lastClosedAt         time.Time
@@ -84,7 +85,7 @@ func (h *HandshakeMonitor) RecordClose() {
 
 // RecordFailure records that the connection from remote failed with err. It may
 // be called for any failure, and ignores those that are unrelated to
-// certificates.
+// certificates. remote is nil for a connection that the waypoint has dialed.
 func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	var verify *identity.VerifyError
 	var chain *tls.CertificateVerificationError
@@ -109,7 +110,9 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	f.lastAt = now
 	f.lastErr = err
 	f.count++
-	f.lastClient, _, _ = net.SplitHostPort(remote.String())
+	if remote != nil {
+		f.lastClient, _, _ = net.SplitHostPort(remote.String())
+	}
 	h.ProblemNotifier.Notify()
 }
 
@@ -138,7 +141,7 @@ func (h *HandshakeMonitor) Problems() []Problem {
 	h.mu.Unlock()
 	return slices.Concat(
 		h.problemsOf(&s, &s.revocationListMisses,
-			"the waypoint has no current revocation list for the issuer of clients, so they cannot open new connections"),
+			"the waypoint has no current revocation list for an issuer, so new connections with that issuer's workloads fail"),
 		h.problemsOf(&s, &s.clientCertRejections,
 			"the waypoint rejects the certificates of clients, so they cannot connect"),
 		h.problemsOf(&s, &s.proxyCertRejections, "clients reject the waypoint's certificate"))
@@ -170,7 +173,9 @@ func (h *HandshakeMonitor) problemsOf(s *handshakeState, f *handshakeFailures, r
 	if !f.isRecent() {
 		return nil
 	}
-	p.AffectedScope = "client " + f.lastClient
+	if f.lastClient != "" {
+		p.AffectedScope = "client " + f.lastClient
+	}
 	p.Expires = f.lastAt.Add(handshakeFailureTTL)
 	p.Hint = f.advice() + count
 	_, p.LacksRevocationList = errors.AsType[*identity.NoCurrentCRLError](f.lastErr)
@@ -207,8 +212,7 @@ func (f *handshakeFailures) advice() string {
 	noList, lacksList := errors.AsType[*identity.NoCurrentCRLError](f.lastErr)
 	switch {
 	case lacksList:
-		return "Renew the CA's revocation lists, which are in ca-crl.pem in istiod's Secret cacerts. " +
-			"The waypoint loads them by itself. The last error was: " + noList.Error()
+		return failures.RevocationListAdvice + " The last error was: " + noList.Error()
 	case identity.IsExpired(f.lastErr):
 		return "The certificate of the client's ztunnel has expired, as happens after a machine sleeps. " +
 			"Restart the ztunnel on the client's node"

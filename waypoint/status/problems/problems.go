@@ -90,8 +90,8 @@ type Problem struct {
 	// AllClients is set for [CertificateRejected] if no client can connect to this
 	// pod. Without it, the fault may be that of one client.
 	AllClients bool `json:"all_clients,omitempty"`
-	// LacksRevocationList is set for [CertificateRejected] if a client's issuer has no
-	// current revocation list. No client of that issuer can open a connection, to any pod.
+	// LacksRevocationList is set for [CertificateRejected] if a peer's issuer has no
+	// current revocation list. New connections with that issuer's workloads fail at every pod.
 	LacksRevocationList bool `json:"lacks_revocation_list,omitempty"`
 	// Since is the time at which the problem began. If a source leaves it zero,
 	// the [Tracker] fills it in.
