@@ -48,13 +48,15 @@ func (facts *Facts) diagnoseProtocolMismatch(f *failures.Failure) {
 }
 
 // HasClusterResponded reports whether any endpoint of c has ever returned a
-// successful response. A false result suggests that the cluster is configured
+// response, with any status. A false result suggests that the cluster is configured
 // with the wrong protocol. A cluster with more than maxEndpointsPerDiagnosis
 // endpoints is not examined, and the result is true.
 func HasClusterResponded(c *cluster.Cluster) bool {
 	hosts := c.Hosts()
-	return len(hosts) > maxEndpointsPerDiagnosis ||
-		slices.ContainsFunc(hosts, func(h *cluster.Host) bool { return h.Stats.RequestsSuccess.Load() > 0 })
+	hasResponded := func(h *cluster.Host) bool {
+		return h.Stats.RequestsSuccess.Load() > 0 || h.Stats.HasSentServerError.Load()
+	}
+	return len(hosts) > maxEndpointsPerDiagnosis || slices.ContainsFunc(hosts, hasResponded)
 }
 
 // tlsRequiredErrorMessages are the messages that the TLS servers of Go, nginx
