@@ -3,6 +3,7 @@ package notation
 import (
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 // These phrases are the same in every explanation.
@@ -93,13 +94,23 @@ func (o Outcome) String() string {
 // Reading says how a backend may read a request. path or host is empty if the
 // backend reads it as it was sent.
 func Reading(path, host string) string {
-	const maxRunes = 100
 	var parts []string
 	if path != "" {
-		parts = append(parts, fmt.Sprintf("the path as %.*q", maxRunes, path))
+		parts = append(parts, "the path as "+quoteStart(path))
 	}
 	if host != "" {
-		parts = append(parts, fmt.Sprintf("the host as %.*q", maxRunes, host))
+		parts = append(parts, "the host as "+quoteStart(host))
 	}
 	return "a backend may read " + strings.Join(parts, " and ")
+}
+
+// quoteStart quotes value. If that is too long for a message, it quotes the start and an
+// ellipsis.
+func quoteStart(value string) string {
+	const maxRunes = 100
+	quoted := fmt.Sprintf("%.*q", maxRunes, value)
+	if utf8.RuneCountInString(value) > maxRunes {
+		return strings.TrimSuffix(quoted, `"`) + `…"`
+	}
+	return quoted
 }
