@@ -19,8 +19,8 @@ import (
 type serviceStatus struct {
 	Host string `json:"host"`
 	// EndpointCount is the number of the Service's endpoints, and
-	// HealthyEndpoints is the number that receive requests. An endpoint is
-	// counted once for each port that it serves.
+	// HealthyEndpoints is the number that receive requests on all their ports. A
+	// pod counts once, however many ports and subsets it serves.
 	EndpointCount    int `json:"endpoints"`
 	HealthyEndpoints int `json:"healthy"`
 	// Ports lists the Service's ports, and HTTPPorts those that can carry HTTP. The
@@ -39,6 +39,15 @@ type serviceStatus struct {
 	EndpointDetails []serviceEndpoint `json:"details,omitempty"`
 	// Rules describes the routes, in the order in which they are matched.
 	Rules []serviceRule `json:"rules,omitempty"`
+
+	isHealthy map[endpointID]bool
+}
+
+// An endpointID identifies an endpoint across the clusters of a Service. The index tells
+// apart the endpoints of one cluster that differ only in their ports.
+type endpointID struct {
+	addressWithoutPort string
+	index              int
 }
 
 type serviceEndpoint struct {
@@ -67,7 +76,7 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 			return nil
 		}
 		if all[host] == nil {
-			all[host] = &serviceStatus{Host: host}
+			all[host] = &serviceStatus{Host: host, isHealthy: map[endpointID]bool{}}
 		}
 		return all[host]
 	}
@@ -109,12 +118,12 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Proxy) {
+	countByAddress := map[string]int{}
 	for _, h := range c.Hosts() {
 		health := healthFlags(h)
-		s.EndpointCount++
-		if health == healthyHostFlagText {
-			s.HealthyEndpoints++
-		}
+		address, _, _ := strings.CutLast(h.Endpoint().DisplayName, ":")
+		s.countEndpoint(endpointID{address, countByAddress[address]}, health == healthyHostFlagText)
+		countByAddress[address]++
 		if details {
 			e := h.Endpoint()
 			pod := ""
@@ -135,6 +144,19 @@ func (s *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Pro
 				Gateway:        e.ViaNetworkGateway,
 			})
 		}
+	}
+}
+
+// countEndpoint counts the endpoint id, as one of its clusters sees it.
+func (s *serviceStatus) countEndpoint(id endpointID, isHealthy bool) {
+	if _, isKnown := s.isHealthy[id]; !isKnown {
+		s.isHealthy[id] = true
+		s.EndpointCount++
+		s.HealthyEndpoints++
+	}
+	if s.isHealthy[id] && !isHealthy {
+		s.isHealthy[id] = false
+		s.HealthyEndpoints--
 	}
 }
 
