@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"net/url"
@@ -263,7 +262,7 @@ func (d *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",
 			old.Waypoint.Namespace, old.Waypoint.Name)
 	}
-	if old := d.mesh.Load(); old != nil && !maps.Equal(old.Settings, mesh.Settings) {
+	if old := d.mesh.Load(); old != nil && !old.HasSameSettings(mesh) {
 		return errors.New("the waypoint reads its GOWAYPOINT_ settings only at startup; restart the demo")
 	}
 	resources, err := controlplane.Build(mesh, controlplane.Options{
@@ -387,7 +386,16 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 // startAdmin opens the admin ports on loopback, using the well-known ports
 // where they are free.
 func (d *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
-	sources := d.opts.NewAdminDataSources(d.waypointServer, b.UnsupportedSettings, &d.logLevel, quit)
+	// The demo passes on only the valid entries, so the proxy cannot report the others.
+	ignored := b.UnsupportedSettings
+	for _, mistake := range d.mesh.Load().SettingMistakes {
+		ignored = append(ignored, bootstrap.SettingReport{
+			Setting:            "ProxyConfig.proxyMetadata",
+			Reason:             mistake + "; the other entries still apply",
+			ShouldLogAsWarning: true,
+		})
+	}
+	sources := d.opts.NewAdminDataSources(d.waypointServer, ignored, &d.logLevel, quit)
 	sources.Command = d.opts.Command
 	d.admin = admin.New(sources,
 		admin.Options{

@@ -30,6 +30,8 @@ type Mesh struct {
 	Waypoint Waypoint
 	// Settings holds those of the waypoint's variables that affect decisions, by name.
 	Settings map[string]string
+	// SettingMistakes describes the invalid entries, which Settings lacks.
+	SettingMistakes []string
 	// Services are the Services that use the waypoint, sorted by namespace and
 	// name.
 	Services []*Service

@@ -24,6 +24,7 @@ func (r *meshReader) readSettings(sources []manifest.SourceFile) error {
 	}
 	w := r.mesh.Waypoint
 	runtime := set.WaypointRuntime(manifest.GatewayObject(w.Namespace, w.Name))
+	r.mesh.SettingMistakes = runtime.Mistakes
 	for _, mistake := range runtime.Mistakes {
 		r.warnings.add("Gateway "+w.String(), "%s", mistake)
 	}
@@ -44,4 +45,10 @@ func (r *meshReader) readSettings(sources []manifest.SourceFile) error {
 func (r *meshReader) readProxyConfig(d *manifestDocument) error {
 	r.warnf(d, "skipped, except for %s and %s", proxysetting.TrustedGateways, proxysetting.KeepEscapedSlashes)
 	return nil
+}
+
+// HasSameSettings reports whether m and other have the same settings, including the
+// invalid entries.
+func (m *Mesh) HasSameSettings(other *Mesh) bool {
+	return maps.Equal(m.Settings, other.Settings) && slices.Equal(m.SettingMistakes, other.SettingMistakes)
 }
