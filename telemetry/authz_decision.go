@@ -64,6 +64,8 @@ type Authz struct {
 	// compute it. For allowed requests it is set only if Record.Wanted includes
 	// [WantReasons].
 	Detail string
+	// DryRun is set if a dry-run policy would deny the request. Verdict may be nil then.
+	DryRun *DryRunDenial
 }
 
 // Reason returns a sentence that explains the decision. It returns a.Detail if

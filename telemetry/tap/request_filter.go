@@ -26,18 +26,22 @@ type Filter struct {
 	// [Recent] has kept, its query is ignored.
 	Path string
 	// Status is a status code such as "503", a class such as "5xx", "denied"
-	// for requests denied by policy, or "failed" for all unsuccessful requests. It
-	// can list several, separated by commas or spaces, of which one must match.
+	// for requests denied by policy, "failed" for all unsuccessful requests, or
+	// "dry-run" for those that a dry run would deny. It can list several, separated
+	// by commas or spaces, of which one must match.
 	Status string
 	// Cause is the name of a failure cause, such as "no_endpoints". It also
 	// matches a failure that was retried or that failed open.
 	Cause string
+	// Exact makes Service the whole host name of the called Service, and Client the
+	// whole identity or address.
+	Exact bool
 }
 
 // Check returns an error unless each item of f.Status is a status code such as
-// "503", a status class such as "5xx", "denied" or "failed". It also returns an error
-// if f.Cause is not the name of a cause, or if f.Service or f.Client names something
-// that a request does not show.
+// "503", a status class such as "5xx", "denied", "failed" or "dry-run". It also
+// returns an error if f.Cause is not the name of a cause, or if f.Service or f.Client
+// names something that a request does not show.
 func (f Filter) Check() error {
 	d, ok := istioname.ParseDestination(f.Service)
 	if prefix, name, found := strings.Cut(f.Service, "/"); found && (!ok || d.Kind != "Service") &&
@@ -56,7 +60,7 @@ func (f Filter) Check() error {
 	}
 	for status := range f.statuses() {
 		if !isValidStatus(status) {
-			return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied or failed",
+			return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied, failed or dry-run",
 				status)
 		}
 	}
@@ -69,7 +73,7 @@ func (f Filter) statuses() iter.Seq[string] {
 }
 
 func isValidStatus(status string) bool {
-	if status == statusFilterDenied || status == statusFilterFailed {
+	if status == statusFilterDenied || status == statusFilterFailed || status == statusFilterDryRun {
 		return true
 	}
 	if class, isClass := strings.CutSuffix(status, "xx"); isClass {
@@ -83,7 +87,19 @@ func isValidStatus(status string) bool {
 const (
 	statusFilterDenied = "denied"
 	statusFilterFailed = "failed"
+	statusFilterDryRun = "dry-run"
 )
+
+// AsksForDryRun reports whether f.Status names the requests that a dry run would deny.
+func (f Filter) AsksForDryRun() bool {
+	return slices.Contains(slices.Collect(f.statuses()), statusFilterDryRun)
+}
+
+// A result holds what [Filter.Status] tests.
+type result struct {
+	status                    int
+	denied, failed, wouldDeny bool
+}
 
 // CauseNames returns the valid values of [Filter.Cause], sorted.
 func CauseNames() []string {
@@ -101,18 +117,24 @@ func (f Filter) Match(r *telemetry.Record) bool {
 		(r.Protocol != "" && r.ResponseCode == 0)
 	return f.matchService(r.DownstreamLocal.Port(), r.CalledService(), r.BackendService()) &&
 		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.OriginalPath(), f.Path)) &&
-		(f.matchIdentity(r.PeerPrincipal) || containsFold(r.DownstreamRemote.Addr().String(), f.Client)) &&
-		f.matchStatus(r.ResponseCode, r.Denied(), failed) &&
+		(f.matchIdentity(r.PeerPrincipal) || f.matchAddress(r.DownstreamRemote.Addr().String())) &&
+		f.matchStatus(result{r.ResponseCode, r.Denied(), failed, r.WouldBeDenied()}) &&
 		f.matchCause(r.Failure, r.Tolerated)
 }
 
 // matchEntry is like Match, for a request that a [Recent] has kept.
 func (f Filter) matchEntry(e *entry) bool {
 	r := &e.request
+	outcome := result{
+		status:    r.Status,
+		denied:    r.Verdict == "denied",
+		failed:    !e.isDryRun,
+		wouldDeny: e.isDryRun,
+	}
 	return f.matchService(r.Port, r.Service, r.Backend) &&
 		(f.matchKeptPath(r.Path) || f.matchKeptPath(r.RewrittenPath)) &&
-		(f.matchIdentity(r.Client) || containsFold(r.ClientIP, f.Client)) &&
-		f.matchStatus(r.Status, r.Verdict == "denied", true) &&
+		(f.matchIdentity(r.Client) || f.matchAddress(r.ClientIP)) &&
+		f.matchStatus(outcome) &&
 		f.matchCause(e.failure, e.tolerated)
 }
 
@@ -126,8 +148,11 @@ func containsFold(s, part string) bool {
 	return part == "" || strings.Contains(strings.ToLower(s), strings.ToLower(part))
 }
 
-func (f Filter) matchService(port uint16, hosts ...string) bool {
-	return slices.ContainsFunc(hosts, func(host string) bool {
+func (f Filter) matchService(port uint16, called, backend string) bool {
+	if f.Exact {
+		return f.Service == "" || f.Service == called
+	}
+	return slices.ContainsFunc([]string{called, backend}, func(host string) bool {
 		if containsFold(host, f.Service) {
 			return true
 		}
@@ -146,7 +171,17 @@ func (f Filter) matchService(port uint16, hosts ...string) bool {
 	})
 }
 
+func (f Filter) matchAddress(address string) bool {
+	if f.Exact {
+		return f.Client == address
+	}
+	return containsFold(address, f.Client)
+}
+
 func (f Filter) matchIdentity(identity string) bool {
+	if f.Exact {
+		return f.Client == "" || f.Client == identity
+	}
 	if containsFold(identity, f.Client) {
 		return true
 	}
@@ -162,10 +197,10 @@ func (f Filter) matchCause(failure, tolerated *failures.Failure) bool {
 		(tolerated != nil && strings.EqualFold(tolerated.Cause.String(), f.Cause))
 }
 
-func (f Filter) matchStatus(status int, denied, failed bool) bool {
+func (f Filter) matchStatus(r result) bool {
 	isEmpty := true
 	for want := range f.statuses() {
-		if hasStatus(want, status, denied, failed) {
+		if r.is(want) {
 			return true
 		}
 		isEmpty = false
@@ -173,15 +208,17 @@ func (f Filter) matchStatus(status int, denied, failed bool) bool {
 	return isEmpty
 }
 
-// hasStatus reports whether a request's result is want, an item of [Filter.Status].
-func hasStatus(want string, status int, denied, failed bool) bool {
+// is reports whether r is want, an item of [Filter.Status].
+func (r result) is(want string) bool {
 	switch want {
 	case statusFilterDenied:
-		return denied
+		return r.denied
 	case statusFilterFailed:
-		return denied || failed
+		return r.denied || r.failed
+	case statusFilterDryRun:
+		return r.wouldDeny
 	}
-	code := strconv.Itoa(status)
+	code := strconv.Itoa(r.status)
 	class, isClass := strings.CutSuffix(want, "xx")
 	return code == want || (isClass && strings.HasPrefix(code, class))
 }

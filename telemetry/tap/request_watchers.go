@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
@@ -153,4 +154,18 @@ func (w *Watcher) allowUnderRateLimit(now time.Time) bool {
 
 // truncatedCopy returns a copy of at most maxSummaryFieldBytes of s. It copies
 // because s may point into a request's buffers.
-func truncatedCopy(s string) string { return strings.Clone(s[:min(len(s), maxSummaryFieldBytes)]) }
+func truncatedCopy(s string) string { return copyUpTo(s, maxSummaryFieldBytes) }
+
+// copyUpTo returns a copy of s that has at most limit bytes. If s is longer, the copy
+// ends with an ellipsis.
+func copyUpTo(s string, limit int) string {
+	const mark = "…"
+	if len(s) <= limit {
+		return strings.Clone(s)
+	}
+	end := limit - len(mark)
+	for end > 0 && !utf8.RuneStart(s[end]) {
+		end--
+	}
+	return s[:end] + mark
+}

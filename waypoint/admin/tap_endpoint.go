@@ -35,6 +35,7 @@ func parseTapFilter(q url.Values) tap.Filter {
 		Status:  q.Get("status"),
 		Client:  q.Get("client"),
 		Cause:   q.Get("cause"),
+		Exact:   q.Get("match") == "exact",
 	}
 }
 

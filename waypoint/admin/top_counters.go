@@ -15,6 +15,7 @@ func (t TopResponse) Plus(other *TopResponse) *TopResponse {
 	t.CallerCounts = callerCounting.sum(t.CallerCounts, other.CallerCounts)
 	t.Connections = connectionCounting.sum(t.Connections, other.Connections)
 	t.Decisions = decisionCounting.sum(t.Decisions, other.Decisions)
+	t.Denied = unmatchedCounting.sum(t.Denied, other.Denied)
 	t.Unmatched = unmatchedCounting.sum(t.Unmatched, other.Unmatched)
 	t.UnmatchedDryRun = unmatchedCounting.sum(t.UnmatchedDryRun, other.UnmatchedDryRun)
 	t.LiftableDenials = liftableCounting.sum(t.LiftableDenials, other.LiftableDenials)
@@ -36,6 +37,7 @@ func (t TopResponse) Minus(earlier *TopResponse) *TopResponse {
 		t.CallerCounts = callerCounting.difference(t.CallerCounts, earlier.CallerCounts)
 	}
 	t.Connections = connectionCounting.difference(t.Connections, earlier.Connections)
+	t.Denied = unmatchedCounting.difference(t.Denied, earlier.Denied)
 	t.Unmatched = unmatchedCounting.difference(t.Unmatched, earlier.Unmatched)
 	t.UnmatchedDryRun = unmatchedCounting.difference(t.UnmatchedDryRun, earlier.UnmatchedDryRun)
 	t.LiftableDenials = liftableCounting.difference(t.LiftableDenials, earlier.LiftableDenials)

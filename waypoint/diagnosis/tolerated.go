@@ -33,8 +33,8 @@ func (e failOpenEvent) LogLine() (slog.Level, string, []slog.Attr) {
 
 // Finish keeps the completed request or TCP session r among the recent requests
 // if it was denied or had a tolerated failure, and counts that failure or
-// denial. Other unsuccessful requests are kept when they are diagnosed.
-// Finish does nothing on a nil Log.
+// denial. Other unsuccessful requests are kept when they are diagnosed. It also
+// keeps a request that a dry run would deny. Finish does nothing on a nil Log.
 func (l *Log) Finish(r *telemetry.Record) {
 	if l == nil {
 		return
@@ -42,7 +42,10 @@ func (l *Log) Finish(r *telemetry.Record) {
 	if f := r.Tolerated; f != nil {
 		l.countTolerated(r, f)
 	}
-	l.unmatched.observe(r)
+	if r.WouldBeDenied() {
+		l.DryRunDenials.Add(r)
+	}
+	l.countDenial(r)
 	l.liftable.observe(r)
 	if r.Failure == nil && (r.Denied() || (r.Tolerated != nil && !IsApplicationError(r))) {
 		l.Recent.Add(r)

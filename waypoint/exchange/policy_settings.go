@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
@@ -55,16 +56,24 @@ func (e *exchange) removeUntrustedHeaders(names header.IDSet) {
 }
 
 // keepsEscapedSlashes reports whether the user has listed the Service that chain serves.
+func (px *Proxy) keepsEscapedSlashes(chain *compiled.Chain) bool {
+	service, ok := ServiceOfChain(px.Clusters, chain.Name)
+	return ok && slices.Contains(px.KeepEscapedSlashes, service)
+}
+
+// ServiceOfChain returns the Service of the named filter chain, as an entry of
+// [proxysetting.KeepEscapedSlashes]. It returns false if the chain serves no Service.
+//
 // A host does not show the namespace of a ServiceEntry, and a ServiceEntry can imitate the
 // host of a Service. The cluster with the chain's name has the real names.
-func (px *Proxy) keepsEscapedSlashes(chain *compiled.Chain) bool {
-	c := px.Clusters.Get(chain.Name)
+func ServiceOfChain(clusters *cluster.Manager, chain string) (proxysetting.Service, bool) {
+	c := clusters.Get(chain)
 	if c == nil {
-		return false
+		return proxysetting.Service{}, false
 	}
 	s := c.Service()
 	if s == nil {
-		return false
+		return proxysetting.Service{}, false
 	}
-	return slices.Contains(px.KeepEscapedSlashes, proxysetting.Service{Namespace: s.Namespace, Name: s.Name})
+	return proxysetting.Service{Namespace: s.Namespace, Name: s.Name}, true
 }

@@ -117,7 +117,7 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 		}
 	}
 	s.notifyReporters(findReporters(chain), filter.SessionClosed)
-	if r.Denied() {
+	if r.Denied() || r.WouldBeDenied() {
 		s.env.FailureLog.Finish(r)
 	}
 	s.env.RouteMetrics.CloseSession(s, r)

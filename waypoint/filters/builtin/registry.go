@@ -84,7 +84,7 @@ type Dependencies struct {
 	AuthzDecisionMetrics *metrics.Decisions
 	DenialLogger         *rbac.DenialLogger
 	// CountUnmatchedDryRun is described in [rbac.Options].
-	CountUnmatchedDryRun func(service string)
+	CountUnmatchedDryRun func(service string, version uint64)
 	// FormatOptions holds the process-wide options for compiling format
 	// strings.
 	FormatOptions format.Options

@@ -56,7 +56,7 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 		{990, explainedConditionsPerSecond, explained},
 		{1000, explainedConditionsPerSecond, named},
 	} {
-		d := &DenialLogger{cpuLimiterForExplanations: tokenBucket{tokens: c.left, lastRefill: at}}
+		d := &DenialLogger{enforcedBudget: tokenBucket{tokens: c.left, lastRefill: at}}
 		if got := d.explainDecision(newDenyGetPolicySet(t, c.headers), a, at); got != c.want {
 			t.Errorf("%d headers, time for %v clauses: %q, want %q", c.headers, c.left, got, c.want)
 		}
@@ -71,11 +71,11 @@ func TestDenialExplanationsAreRateLimitedByPolicySize(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
 	a := newHTTPRequestAttributes(filtertest.New("GET", "/"))
 	defer a.release()
-	d := &DenialLogger{cpuLimiterForExplanations: tokenBucket{tokens: 5000, lastRefill: at}}
+	d := &DenialLogger{enforcedBudget: tokenBucket{tokens: 5000, lastRefill: at}}
 	d.explainDecision(set, a, at)
 	want := 5000 - explanationBaseTokenCost - set.Why(&a.authzRequest, maxConditionsPerExplanation).Spent
-	if d.cpuLimiterForExplanations.tokens != float64(want) {
-		t.Errorf("%v clauses are left, want %d", d.cpuLimiterForExplanations.tokens, want)
+	if d.enforcedBudget.tokens != float64(want) {
+		t.Errorf("%v clauses are left, want %d", d.enforcedBudget.tokens, want)
 	}
 }
 

@@ -45,6 +45,8 @@ type DecisionTelemetry struct {
 	// in metadata. It is nil for a CUSTOM policy.
 	policyNameValue *structpb.Value
 	counter         *metrics.Counter
+	// dryRunDenial describes a dry run's denial without the values of a request.
+	dryRunDenial *telemetry.DryRunDenial
 }
 
 // newPolicyDecisionTable returns a lookup table with a [DecisionTelemetry] for
