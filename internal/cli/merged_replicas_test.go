@@ -108,3 +108,35 @@ esac`, namespace, strings.TrimPrefix(kubectl, "--kubectl=sh,")))
 		t.Errorf("tap exited with %d, want 0 and the waypoint of namespace infra; output:\n%s", code, out)
 	}
 }
+
+func TestTapListsWouldBeDenials(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "policy.yaml")
+	testutil.WriteFile(t, file, `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: no-post, annotations: {istio.io/dry-run: "true"}}
+spec:
+  targetRefs: [{kind: Service, group: "", name: helloworld}]
+  action: DENY
+  rules: [{to: [{operation: {methods: [POST]}}]}]
+`)
+	demo := startCommand(t, "demo", "--listen", "127.0.0.1:0", "-f", file)
+	checkHTTPStatus(t, "POST", awaitURL(t, demo, "  listen   ")+"/hello", "200")
+	tap := func(flags ...string) string {
+		out, _ := runCommand(t, append([]string{"tap", "--admin", awaitURL(t, demo, "top --admin "), "--last", "5"}, flags...)...)
+		return out
+	}
+
+	const want = `would be denied by a dry run: DENY policy default/no-post rules[0] matched: method is "POST"`
+	testutil.Eventually(t, "tap shows the request", func() error {
+		if out := tap("--status", "dry-run"); !strings.Contains(out, want) {
+			return fmt.Errorf("tap printed %q, want %q", out, want)
+		}
+		return nil
+	})
+	if out := tap(); strings.Contains(out, "/hello") || !strings.Contains(out, "use --status dry-run") {
+		t.Errorf("without a filter, tap printed %q, want only a note", out)
+	}
+	if out := tap("--status", "denied,failed"); strings.Contains(out, "dry") {
+		t.Errorf("for denials and failures, tap printed %q, want no would-be denial", out)
+	}
+}

@@ -30,8 +30,8 @@ func FetchRecent(ctx context.Context, base string, query url.Values) (*admin.Rec
 }
 
 // Recent merges the recent requests of all replicas that match query, newest
-// first. If last is positive, it returns at most that many. It fails only if no
-// replica responds.
+// first. If last is positive, it returns at most that many in each list. It fails
+// only if no replica responds.
 func (tr *Tracker) Recent(ctx context.Context, query url.Values, last int) (*admin.RecentResponse, error) {
 	var mu sync.Mutex
 	merged := &admin.RecentResponse{Requests: []*admin.TapStreamMessage{}}
@@ -43,10 +43,12 @@ func (tr *Tracker) Recent(ctx context.Context, query url.Values, last int) (*adm
 		mu.Lock()
 		defer mu.Unlock()
 		merged.Omitted += one.Omitted
-		for _, request := range one.Requests {
+		merged.DryRunOmitted += one.DryRunOmitted
+		for _, request := range slices.Concat(one.Requests, one.DryRun) {
 			request.Pod = r.podName
-			merged.Requests = append(merged.Requests, request)
 		}
+		merged.Requests = append(merged.Requests, one.Requests...)
+		merged.DryRun = append(merged.DryRun, one.DryRun...)
 		return nil
 	})
 	tr.mu.Lock()
@@ -55,9 +57,17 @@ func (tr *Tracker) Recent(ctx context.Context, query url.Values, last int) (*adm
 	if merged.Replicas.IncludedPodCount == 0 {
 		return nil, errors.New("cannot read the recent requests of any replica: " + merged.Replicas.String())
 	}
-	slices.SortStableFunc(merged.Requests, func(a, b *admin.TapStreamMessage) int { return b.End().Compare(a.End()) })
-	if last > 0 {
-		merged.Requests = merged.Requests[:min(len(merged.Requests), last)]
-	}
+	merged.Requests = Newest(merged.Requests, last)
+	merged.DryRun = Newest(merged.DryRun, last)
 	return merged, nil
+}
+
+// Newest sorts requests in place, newest first. If last is positive, it returns at most
+// that many.
+func Newest(requests []*admin.TapStreamMessage, last int) []*admin.TapStreamMessage {
+	slices.SortStableFunc(requests, func(a, b *admin.TapStreamMessage) int { return b.End().Compare(a.End()) })
+	if last > 0 {
+		return requests[:min(len(requests), last)]
+	}
+	return requests
 }

@@ -9,13 +9,15 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // MergedTopSnapshot fetches the /top admin endpoint from every replica of the
 // waypoint and merges the request statistics into one snapshot. The merged
 // counters never decrease between calls, because they still include the
-// requests of replicas that have exited.
+// requests of replicas that have exited. The exception is the would-be denials
+// of dry-run ALLOW policies, which are those that the replicas report now.
 func (tr *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
@@ -30,16 +32,20 @@ func (tr *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 	t.QueriedReplicas = tr.summarize(results)
 	t.Problems = []problems.Problem{}
 	t.ControlPlane.Connected = t.QueriedReplicas.IncludedPodCount > 0
+	// These counts start over when a policy changes, so they must not accumulate.
+	var unmatchedDryRun []diagnosis.UnmatchedCount
 	for _, r := range tr.sortedReplicas() {
 		if err, tried := results[r]; !tried || err != nil || r.lastTopSnapshot == nil {
 			continue
 		}
 		t = t.Plus(openConnections(r.lastTopSnapshot))
+		unmatchedDryRun = append(unmatchedDryRun, r.lastTopSnapshot.UnmatchedDryRun...)
 		if !r.terminating {
 			mergeHealth(t, r.podName, r.lastTopSnapshot)
 			t.Denials = append(t.Denials, r.lastTopSnapshot.Denials...)
 		}
 	}
+	t.SetUnmatchedDryRun(unmatchedDryRun)
 	t.Denials = admin.DenialExamples(t.Denials)
 	if t.ServerState == "" {
 		t.NotReadyReason = "no replica is available"
