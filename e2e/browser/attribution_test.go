@@ -59,12 +59,15 @@ func TestDryRunDenialsShowBesidePolicy(t *testing.T) {
 	for _, c := range [][2]string{
 		{"cart.shop", ofCart},
 		{"shop/db", "(no policy matched) | db.shop | denied (dry run) | 1\nshop/db | db.shop | allowed (dry run) | 0"},
-		{"no policy dry", "(no policy matched) | cart.shop, stock.shop, db.shop | denied (dry run) | 7"},
+		{"no policy dry", "(no policy matched) | cart.shop | denied (dry run) | 4\n" +
+			"(no policy matched) | stock.shop | denied (dry run) | 2\n(no policy matched) | db.shop | denied (dry run) | 1"},
 		{"shop/cart", ofCart},
 	} {
 		setView(ctx, t, url.Values{"tab": {"policies"}, "policy-search": {c[0]}})
 		waitForValue(ctx, t, policyRowsScript, c[1])
 	}
+	setView(ctx, t, url.Values{"tab": {"policies"}, "policy-search": {"shop/db"}})
+	waitForVisibleText(ctx, t, "#would-deny", "the port is treated as TCP")
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)
 	}

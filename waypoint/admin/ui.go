@@ -28,6 +28,7 @@ var uiAssetNames = []string{
 	"page.css", "page.js", "dom.js", "format.js", "model.js", "view.js", "charts.js", "map.js", "policies.js",
 	"problems.js", "request-groups.js", "request-row.js", "requests.js", "service-details.js", "services.js",
 	"status.js", "connections.js", "find-problems.js", "live-requests.js", "search.js", "filter-error.js",
+	"selection.js",
 }
 
 // contentSecurityPolicy lets the admin UI load only its own assets, so that a

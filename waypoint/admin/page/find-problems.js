@@ -1,7 +1,8 @@
 // @ts-check
 // Derives the list of problems from /top.
 import {capitalize} from './format.js';
-import {ageOf, endOf, increases, isCurrent, policyRates} from './model.js';
+import {ageOf, denialsByService, endOf, increases, isCurrent} from './model.js';
+import {isDenial} from './request-groups.js';
 import {isHTTP} from './request-row.js';
 
 /**
@@ -14,12 +15,15 @@ import {isHTTP} from './request-row.js';
 
 /**
  * One cause of trouble, for all Services that it affects. One that is not active
- * was last seen `age` milliseconds ago, which does not mean that it was fixed.
+ * was last seen `age` milliseconds ago, which does not mean that it was fixed. Its
+ * text, its figures and the requests that `filter` and `selection` find all cover the
+ * same Services.
  * @typedef {'proxy'|'failure'|'failed_open'|'retried'|'client'|'denial'|'application'} Kind
  * @typedef {'request'|'connection'} Unit
  * @typedef {{key: string, kind: Kind, active: boolean, age: number, title: string, hint: string,
  *   rate: number, count: number, services: string[], details: string[], filter?: {status?: string, cause?: string},
- *   latest?: {last?: string, request?: string, source?: string}, clients?: string[], since?: string, units?: Unit[]}} Problem
+ *   latest?: {last?: string, request?: string, source?: string}, clients?: string[], since?: string, units?: Unit[],
+ *   selection?: import('./selection.js').Selection}} Problem
  */
 
 /** @type {Kind[]} */
@@ -40,16 +44,16 @@ export const serviceFailures = top => top.failures?.filter(f => !f.client_error)
 
 /**
  * Returns the problems, with the active and the more severe ones first.
- * @param {Interval} interval @param {Request[]} denied the denials in /recent, which has more clients than /top
+ * @param {Interval} interval @param {Request[]} requests those of /recent, which has more clients and pods than /top
  */
-export function findProblems(interval, denied) {
+export function findProblems(interval, requests) {
   const problems = [
     ...proxyProblems(interval.now),
-    ...groupFailures(interval, 'failure', serviceFailures),
+    ...groupFailures(interval, 'failure', serviceFailures, requests),
     ...groupFailures(interval, 'failed_open', top => top.failed_open),
     ...groupFailures(interval, 'retried', top => top.retried),
     ...groupFailures(interval, 'client', top => top.failures?.filter(f => f.client_error)),
-    ...denials(interval, denied),
+    ...denials(interval, requests.filter(isDenial)),
     ...groupFailures(interval, 'application', top => top.application_responses),
   ];
   return problems.sort((a, b) =>
@@ -85,36 +89,79 @@ export const describeUnits = (units = ['request']) => units.map(unit => `${unit}
 /** @param {{count: number}[]} failures */
 const sumCounts = failures => failures.reduce((sum, f) => sum + f.count, 0);
 
+/** @param {{rate: number}[]} entries */
+const sumRates = entries => entries.reduce((sum, entry) => sum + entry.rate, 0);
+
+/**
+ * Reports whether all requests that f counts name its Service. A connection to an unknown
+ * port names only an address.
+ * @param {Failure} f
+ */
+const hasOneService = f => Boolean(f.service) && !f.mixed && f.cause !== 'no_service';
+
+/**
+ * Returns the entries of one cause that its problem covers: all those of the Services
+ * for which it is active, or all if there are none.
+ * @template {Failure} F @param {F[]} all @param {F[]} active
+ */
+function coveredFailures(all, active) {
+  if (!active.length || !active.every(hasOneService)) return all;
+  const services = new Set(active.map(f => f.service));
+  return all.filter(f => services.has(f.service) && hasOneService(f));
+}
+
+/**
+ * Returns the reasons of failures. An entry counts all pods of a Service but names the
+ * latest, so the others come from the recent requests.
+ * @param {Failure[]} failures @param {Request[]} requests newest first
+ */
+function reasonsOf(failures, requests) {
+  const reasons = failures.map(f => f.reason);
+  const services = new Set(failures.map(f => f.service));
+  const related = requests.filter(r => r.cause === failures[0].cause && services.has(r.service));
+  for (const [pod, [latest]] of Map.groupBy(related, r => r.endpoint_pod || '')) {
+    /** @param {string} [reason] */
+    const namesPod = reason => reason?.includes(`pod ${pod}`);
+    if (pod && namesPod(latest.reason) && !reasons.some(namesPod)) reasons.push(latest.reason || '');
+  }
+  return distinct(reasons);
+}
+
 /**
  * Groups failures by cause, or application responses by status.
  * @param {Interval} interval @param {Kind} kind @param {(top: Top) => Failure[]|null|undefined} listOf
+ * @param {Request[]} [requests] recent ones, if they can add reasons
  */
-function groupFailures({now, before, seconds}, kind, listOf) {
+function groupFailures({now, before, seconds}, kind, listOf, requests = []) {
   const byStatus = kind === 'application';
   /** @param {Failure} f */
   const groupOf = f => byStatus ? String(f.status) : f.cause;
-  const recent = increases(listOf(now), listOf(before), f => [f.cause, f.cluster, f.service, f.route, f.id], ['count']);
-  const recentByGroup = Map.groupBy(recent, groupOf);
-  return [...Map.groupBy(listOf(now) || [], groupOf)].map(/** @returns {Problem} */ ([key, all]) => {
+  const totals = listOf(now) || [];
+  const recent = increases(totals, listOf(before), f => [f.cause, f.cluster, f.service, f.route, f.id], ['count']);
+  const entries = totals.map((f, i) => ({...f, rate: recent[i].count / seconds}));
+  return [...Map.groupBy(entries, groupOf)].map(/** @returns {Problem} */ ([key, all]) => {
     const active = all.filter(f => isActive(now, kind, f));
-    const shown = active.length ? active : all;
-    const reasons = distinct(shown.map(f => f.reason));
-    const hasOneReason = reasons.length === 1;
+    const covered = coveredFailures(all, active);
+    const [latest] = covered;
+    const services = distinct(covered.map(f => f.service)).sort();
+    const reasons = reasonsOf(covered, requests);
+    const hasOneReason = reasons.length === 1 && !covered.some(f => f.mixed);
     const summary = byStatus ? `applications responded with status ${key}` : now.causes?.[key] || key;
     return {
       key: `${kind} ${key}`,
       kind,
       active: active.length > 0,
-      age: ageOf(now, shown[0].last),
+      age: ageOf(now, latest.last),
       title: (titlePrefixes[kind] || '') + (hasOneReason ? reasons[0] : summary),
       details: hasOneReason ? [] : reasons,
-      hint: shown[0].look_at || 'Check the service.',
-      latest: shown[0],
+      hint: latest.look_at || 'Check the service.',
+      latest,
       filter: byStatus ? {status: key} : {cause: key},
-      rate: sumCounts(recentByGroup.get(key) || []) / seconds,
-      count: sumCounts(all),
-      units: unitsOf(all.map(f => Boolean(f.request || f.status))),
-      services: distinct(shown.map(f => f.service)).sort(),
+      selection: {kind, services: covered.every(hasOneService) ? services : []},
+      rate: sumRates(covered),
+      count: sumCounts(covered),
+      units: unitsOf(covered.map(f => Boolean(f.request || f.status))),
+      services,
     };
   });
 }
@@ -178,37 +225,61 @@ function describeDenial({policy = 'none', reason}) {
 }
 
 /**
- * Returns all denials as one problem, because they are often intended.
+ * Returns the denials of each Service. For a replica that does not report them, its recent
+ * requests give a lower bound.
+ * @param {Interval} interval @param {Request[]} denied
+ */
+function countDenials(interval, denied) {
+  const counts = denialsByService(interval, 'denied');
+  const counted = new Set(counts.map(c => c.service));
+  for (const [service, requests] of Map.groupBy(denied, r => r.service || '')) {
+    const denials = requests.reduce((sum, r) => sum + 1 + (r.repeats || 0), 0);
+    if (!counted.has(service)) counts.push({service, denials, rate: 0});
+  }
+  return counts;
+}
+
+/**
+ * Returns the denials as one problem, because they are often intended. It covers the
+ * Services that deny requests now, or all if there are none.
  * @param {Interval} interval @param {Request[]} denied @returns {Problem[]}
  */
 function denials(interval, denied) {
   const {now} = interval;
-  /** @param {import('./model.js').Policy} p */
-  const hasDenied = p => p.result === 'denied' && p.enforcement !== 'dry_run' && p.decisions > 0;
-  const policies = policyRates(interval).filter(hasDenied);
-  if (!policies.length) return [];
-  const examples = [...now.denials || [], ...denied];
-  const current = examples.filter(r => isCurrent(now, endOf(r)));
-  const shown = current.length ? current : examples;
-  const reasons = distinct(shown.length ? shown.map(describeDenial) : policies.map(describeDenial)).sort();
-  const hasOneReason = reasons.length === 1;
-  const rate = policies.reduce((sum, p) => sum + p.rate, 0);
+  const counts = countDenials(interval, denied);
+  if (!counts.length) return [];
+  const allExamples = [...now.denials || [], ...denied];
+  const current = new Set(allExamples.filter(r => isCurrent(now, endOf(r))).map(r => r.service));
+  const active = counts.filter(c => c.rate > 0 || current.has(c.service));
+  const covered = active.length ? active : counts;
+  const services = covered.map(c => c.service).sort();
+
+  const examples = allExamples.filter(r => services.includes(r.service || ''));
+  const reasons = distinct(examples.map(describeDenial)).sort();
   const [latest] = examples;
   const units = unitsOf(examples.map(isHTTP));
   return [{
     key: 'denied',
     kind: 'denial',
-    active: rate > 0 || current.length > 0,
+    active: active.length > 0,
     age: ageOf(now, latest && endOf(latest)),
     filter: {status: 'denied'},
-    title: hasOneReason ? `Denied: ${reasons[0]}` : `${capitalize(describeUnits(units))} are denied for ${reasons.length} reasons`,
-    details: hasOneReason ? [] : reasons,
+    selection: {kind: 'denial', services},
+    title: denialTitle(reasons, units),
+    details: reasons.length === 1 ? [] : reasons,
     hint: 'If a denial is not intended, compare the request with the rule that it names.',
     latest: latest && {last: endOf(latest), request: latest.method && `${latest.method} ${latest.path}`, source: latest.client},
-    clients: distinct(shown.map(r => r.client)).sort(),
-    rate,
+    clients: distinct(examples.map(r => r.client)).sort(),
+    rate: sumRates(covered),
     units,
-    count: policies.reduce((sum, p) => sum + p.decisions, 0),
-    services: distinct(shown.map(r => r.service)).sort(),
+    count: covered.reduce((sum, c) => sum + c.denials, 0),
+    services,
   }];
+}
+
+/** @param {string[]} reasons @param {Unit[]} units */
+function denialTitle(reasons, units) {
+  if (reasons.length === 1) return `Denied: ${reasons[0]}`;
+  const subject = capitalize(describeUnits(units));
+  return reasons.length ? `${subject} are denied for ${reasons.length} reasons` : `${subject} are denied by policy`;
 }

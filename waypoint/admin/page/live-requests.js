@@ -4,6 +4,7 @@ import {byId, find, isInUse, setText} from './dom.js';
 import * as filterError from './filter-error.js';
 import {matchesSearch, repeatKey} from './request-groups.js';
 import {createRequestRow, formatCount} from './request-row.js';
+import * as selection from './selection.js';
 
 /** @typedef {import('./request-row.js').Request} Request */
 
@@ -15,17 +16,35 @@ let stream;
 /** Whether the counts may lack requests, because the stream or the list has skipped some. */
 let incomplete = false;
 
+/** The state of the stream. A stream from a waypoint that hangs looks the same as an idle one. */
+let status = '';
+let isUnreachable = false;
+
+function renderStatus() {
+  const isRunning = stream !== undefined && !stream.signal.aborted;
+  if (isRunning) setText(byId('tap'), isUnreachable ? 'No live requests, because the waypoint is unreachable.' : status);
+}
+
 /** @param {string} text */
-const setStatus = text => setText(byId('tap'), text);
+function setStatus(text) {
+  status = text;
+  renderStatus();
+}
+
+/** Says whether the page's polls reach the waypoint. @param {boolean} value */
+export function setUnreachable(value) {
+  isUnreachable = value;
+  renderStatus();
+}
 
 /**
- * Adds r at the top of the list. A failure replaces the row of its previous occurrence.
+ * Adds r at the top of the list. A failure or would-be denial replaces the row of its previous occurrence.
  * @param {Request} r
  */
 function addRow(r) {
   const list = byId('requests');
   const key = repeatKey(r);
-  const hasFailed = r.reason || r.failed_open || r.retried || (r.status || 0) >= 400;
+  const hasFailed = r.reason || r.failed_open || r.retried || r.dry_run || (r.status || 0) >= 400;
   const rows = /** @type {HTMLElement[]} */ ([...list.children]);
   const previous = hasFailed ? rows.find(row => row.dataset.repeat === key) : undefined;
   const count = Number(previous?.dataset.count || 0) + 1;
@@ -65,7 +84,8 @@ async function showRequests(body) {
     for (const text of lines) {
       const line = /** @type {Request} */ (JSON.parse(text));
       if (line.missed) markCountsAsIncomplete();
-      if (line.at && matchesSearch(line, 'text')) addRow(line);
+      const isWanted = line.at && matchesSearch(line, 'text') && selection.includes(selection.current(), line);
+      if (isWanted) addRow(line);
       if (line.missed) setStatus(`${line.missed} more requests were skipped. Use a filter to narrow the list.`);
       else if (line.at) setStatus('Showing requests as they complete.');
     }
@@ -103,6 +123,7 @@ export function stop() {
 /** @param {string} query the parameters of /tap @param {boolean} hasGap whether the list has missed requests during a pause */
 export function start(query, hasGap) {
   incomplete = false;
+  status = '';
   if (hasGap) markCountsAsIncomplete();
   stream = new AbortController();
   void run(query, stream.signal);

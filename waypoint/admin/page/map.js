@@ -164,8 +164,10 @@ export function render(all, period, details) {
 }
 
 function showLiveRequests() {
-  const client = view.get('map-caller').replace(/^(unknown|other)$/, '');
-  requests.show({live: '1', service: view.get('map-service'), client});
+  const service = view.get('map-service');
+  // The proxy does not remember which clients it counts as "other".
+  const client = view.get('map-caller').replace(/^other$/, '');
+  requests.show({live: '1'}, {services: service ? [service] : [], client});
 }
 
 export function init() {

@@ -33,6 +33,13 @@ const keyOf = p => JSON.stringify([p.policy, p.action, p.enforcement]);
 const actionKeyOf = p => `${p.action} ${p.enforcement}`;
 
 /**
+ * Reports whether p counts the requests that no dry run would deny. That count includes
+ * deleted dry runs, so it would make a new one look tested.
+ * @param {import('./model.js').Policy} p
+ */
+const isPassedDryRun = p => p.policy === 'none' && p.enforcement === 'dry_run' && p.result === 'allowed';
+
+/**
  * Returns the outcomes of the loaded policies, and of the requests that match none
  * of them.
  * @param {import('./model.js').Interval} interval @param {Loaded} loaded @returns {Outcome[]}
@@ -46,7 +53,7 @@ function findOutcomes(interval, {policies = [], rules = [], targets = {}}) {
   });
   const loadedActions = new Set(policies.map(actionKeyOf));
   // The proxy counts the policies beyond its limit as "other".
-  const unnamed = counters.filter(p => ['none', 'other'].includes(p.policy) && loadedActions.has(actionKeyOf(p)));
+  const unnamed = counters.filter(p => ['none', 'other'].includes(p.policy) && loadedActions.has(actionKeyOf(p)) && !isPassedDryRun(p));
   const rulesByPolicy = Map.groupBy(rules, keyOf);
   return [...counted, ...unnamed].map(p => ({
     ...p,
@@ -84,6 +91,7 @@ function textsOfRule({index, conditions}) {
 /**
  * Returns the outcomes that match the search. The denials for which no policy matched
  * are narrowed to the Services that the search finds, by name or through a policy.
+ * Those of dry runs get a row for each Service, because each is enforced by itself.
  * @param {Outcome[]} outcomes @param {import('./model.js').Interval} interval @param {Service[]} services
  * @returns {Outcome[]}
  */
@@ -94,7 +102,7 @@ function searchOutcomes(outcomes, interval, services) {
   const hostsOf = p => p.more ? [...namesByHost.keys()] : p.hosts;
   /** @param {Outcome} p @param {string[]} hosts */
   const matchesSearch = (p, hosts) => search.matches('policy-search', [
-    nameOf(p), actionOf(p), p.result, p.enforcement === 'dry_run' ? '(dry run)' : '',
+    nameOf(p), actionOf(p), p.result, ...p.enforcement === 'dry_run' ? search.dryRunNames : [],
     ...hosts.flatMap(host => namesByHost.get(host) || [host]),
     ...p.rules.flatMap(textsOfRule),
   ]);
@@ -103,26 +111,37 @@ function searchOutcomes(outcomes, interval, services) {
   /** @param {Outcome} unmatched @returns {Outcome[]} */
   const narrow = unmatched => {
     const all = unmatchedDenials(interval, unmatched.enforcement).sort((a, b) => b.denials - a.denials);
-    if (matchesSearch(unmatched, [])) return [{...unmatched, hosts: [...new Set(all.map(targetOf))]}];
+    const policies = found.filter(p => actionKeyOf(p) === actionKeyOf(unmatched));
     // A search for a Service also finds the policies of the whole waypoint, but not their other Services.
-    const policies = found.filter(p => actionKeyOf(p) === actionKeyOf(unmatched) && matchesSearch(p, []));
-    const allowedHosts = new Set(policies.flatMap(hostsOf));
-    const denials = all.filter(u => allowedHosts.has(targetOf(u)) || matchesSearch(unmatched, [targetOf(u)]));
-    if (!denials.length) return [];
-    return [{
+    /** @param {string} host */
+    const isFound = host => matchesSearch(unmatched, [host]) ||
+      policies.some(p => hostsOf(p).includes(host) && matchesSearch(p, [host]));
+    const denials = all.filter(u => isFound(targetOf(u)));
+
+    /** @param {typeof denials} counts @returns {Outcome} */
+    const rowOf = counts => ({
       ...unmatched,
-      hosts: [...new Set(denials.map(targetOf))],
-      decisions: denials.reduce((sum, u) => sum + u.denials, 0),
-      rate: denials.reduce((sum, u) => sum + u.rate, 0),
-    }];
+      hosts: [...new Set(counts.map(targetOf))],
+      decisions: counts.reduce((sum, u) => sum + u.denials, 0),
+      rate: counts.reduce((sum, u) => sum + u.rate, 0),
+    });
+    if (!denials.length) return matchesSearch(unmatched, []) ? [rowOf([])] : [];
+    if (unmatched.enforcement !== 'dry_run') return [rowOf(denials)];
+    return [...Map.groupBy(denials, targetOf).values()].map(rowOf);
   };
   return [...found, ...outcomes.filter(isUnmatched).flatMap(narrow)];
+}
+
+/** A dry run is never green, because what it allows does not show that it is safe to enforce. @param {Outcome} p */
+function toneOf({result, enforcement}) {
+  if (enforcement === 'dry_run') return result === 'denied' ? 'dry-run' : 'idle';
+  return result === 'denied' ? 'warn' : 'good';
 }
 
 /** @param {Outcome} p */
 function createPolicyRow(p) {
   const decision = element('td', 'decision');
-  if (p.result) decision.append(element('span', `badge ${p.result === 'denied' ? 'warn' : 'good'}`, p.result));
+  if (p.result) decision.append(element('span', `badge ${toneOf(p)}`, p.result));
   if (p.enforcement === 'dry_run') decision.append(' (dry run)');
   return element('tr', 'policy',
     element('td', 'text', nameOf(p)),
@@ -150,7 +169,7 @@ function rowsOf(outcomes, hasRates) {
   const listed = new Set();
   for (const p of outcomes) {
     rows.push({
-      key: keyOf(p) + p.result + describeTargets(p),
+      key: keyOf(p) + p.result + describeTargets(p) + p.hosts[0],
       create: () => createPolicyRow(p),
       rate: hasRates ? formatRate(p.rate) : '–',
       total: String(p.decisions),
@@ -165,10 +184,11 @@ function rowsOf(outcomes, hasRates) {
   return rows;
 }
 
-/** Ranks the policies that deny now first, and then those that have denied. @param {Outcome} p */
+/** Ranks the policies that deny now first, then those that have denied, and then those that would. @param {Outcome} p */
 function decisionRank(p) {
   const hasDenied = p.result === 'denied' && p.decisions > 0;
-  if (!hasDenied) return 2;
+  if (!hasDenied) return 3;
+  if (p.enforcement === 'dry_run') return 2;
   return p.rate ? 0 : 1;
 }
 
@@ -179,6 +199,9 @@ function describeTable({policies = [], omitted}, matching) {
   if (!matching) sentences.push('No policy matches your search.');
   if (matching > maxPolicies) sentences.push(`… and ${matching - maxPolicies} more. Search or sort to find them.`);
   sentences.push("A policy's total is since startup, and a rule's since it last changed or moved. Both cover all Services.");
+  if (policies.some(p => p.action === 'ALLOW' && p.enforcement === 'dry_run')) {
+    sentences.push("A dry run's row without a policy counts only under the Service's current ALLOW policies.");
+  }
   sentences.push('Only the first rule that matches counts. A request that DENY and ALLOW policies both check counts twice.');
   if (omitted) sentences.push(`The list omits ${plural(omitted, 'more rule')}.`);
   return sentences.join(' ');

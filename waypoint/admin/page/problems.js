@@ -99,8 +99,8 @@ function createProblem(problem) {
   const current = () => shownProblems.get(details) || problem;
   if (problem.filter) {
     actions.append(button(`Show these ${describeUnits(problem.units)}`, () => {
-      const {services, filter} = current();
-      requests.show({service: services.length === 1 ? services[0] : '', ...filter});
+      const {filter = {}, selection} = current();
+      requests.show(filter, selection);
     }), ' ');
   }
   actions.append(button('Copy summary', () => void copyText(actions, summaryOf(current()))));

@@ -1,6 +1,6 @@
 // @ts-check
 // Groups requests that failed or were denied in the same way.
-import {textsOf} from './request-row.js';
+import {namesEndpoint, textsOf} from './request-row.js';
 import * as search from './search.js';
 import * as view from './view.js';
 
@@ -22,7 +22,8 @@ const reasonsOf = r => [r.reason, r.failed_open, r.retried].join();
  */
 export const repeatKey = r => JSON.stringify([
   r.client, r.client_cluster, r.client_network, r.service, r.port, r.backend, r.method, r.path, r.rewritten_path,
-  r.status, r.grpc_status, r.flags, r.responded_by, r.attempts, r.policy, r.cause, r.endpoint_pod, r.endpoint_cluster, r.endpoint_gateway,
+  r.status, r.grpc_status, r.flags, r.responded_by, r.attempts, r.policy, r.cause, r.dry_run?.reason,
+  namesEndpoint(r) && [r.endpoint_pod, r.endpoint_cluster, r.endpoint_gateway],
   r.cause ? reasonsOf(r).replace(/[\d.]+[mµn]?s\b|\b\d+(?= bytes)/g, '') : reasonsOf(r),
 ]);
 
@@ -39,7 +40,7 @@ export const groupRequests = requests => [...Map.groupBy(requests, repeatKey).va
  * @param {Group[]} groups
  */
 export function variedFirst(groups) {
-  const kinds = Map.groupBy(groups, ({request: r}) => JSON.stringify([r.service, r.status, r.policy, r.cause]));
+  const kinds = Map.groupBy(groups, ({request: r}) => JSON.stringify([r.service, r.status, r.policy, r.cause, r.dry_run?.policy]));
   const firsts = [...kinds.values()].map(all => all[0]);
   return [...new Set([...firsts, ...groups])];
 }

@@ -20,3 +20,6 @@ export function matches(name, texts) {
 
 /** Returns the names by which a search finds a Service. @param {{host: string, ports?: number[]}} service */
 export const namesOf = ({host, ports = []}) => [host, ...ports.flatMap(port => [`${shortHost(host)}:${port}`, `${host}:${port}`])];
+
+/** The names by which a search finds a dry run: the page's, the annotation's and the metric label's. */
+export const dryRunNames = ['(dry run)', 'istio.io/dry-run', 'dry_run'];

@@ -108,7 +108,8 @@ function unmatchedItems(host, enforcement, {interval, stale}) {
   if (!unmatched) return [];
   const isDryRun = enforcement === 'dry_run';
   const denials = plural(unmatched.denials, isDryRun ? 'would-be denial' : 'denial');
-  const text = `${denials} of this Service since startup, because no ALLOW rule matched`;
+  const period = isDryRun ? 'under its current ALLOW policies' : 'since startup';
+  const text = `${denials} of this Service ${period}, because no ALLOW rule matched`;
   return [{label: isDryRun ? '(no policy matched) in a dry run' : '(no policy matched)', text: stale ? outOfDate : text}];
 }
 

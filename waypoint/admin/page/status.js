@@ -93,6 +93,13 @@ export function renderUnreachable() {
   setText(byId('config-summary'), 'The current configuration is unknown, because the waypoint is unreachable.');
 }
 
+/** Returns the summary of a configuration from istiod that is applied as written. @param {Census|undefined} census */
+function describeSupport(census) {
+  if (!census) return 'The report could not be loaded.';
+  const note = census.settings?.length ? ' Some startup settings are ignored, as listed below.' : '';
+  return `All configuration is supported.${note}`;
+}
+
 /**
  * census and certs are undefined if they could not be loaded.
  * @param {import('./model.js').Interval} interval @param {Census|undefined} census @param {Certs|undefined} certs
@@ -106,7 +113,7 @@ export function render(interval, census, certs) {
   ]);
 
   setText(byId('config-summary'), parts.length > maxConfigParts ? `${parts.length} parts are not applied as written. The full report lists them all.`
-    : parts.length ? 'Some configuration is not applied as written:' : census ? 'All configuration is supported.' : 'The report could not be loaded.');
+    : parts.length ? 'Some configuration is not applied as written:' : describeSupport(census));
   syncChildren(byId('parts'), parts.slice(0, maxConfigParts), p => JSON.stringify(p),
     p => element('li', '', element('span', `badge ${p.tone}`, p.label), p.text, element('div', 'hint', p.resource)));
   syncList(byId('settings'), (census?.settings || []).map(s => `${s.setting}${s.value ? `=${s.value}` : ''}: ${s.why}`));

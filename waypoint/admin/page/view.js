@@ -5,7 +5,7 @@ import {button, setAttributes} from './dom.js';
 
 /**
  * @typedef {'tab'|'live'|'earlier'|'search'|'policy-search'|'open'|'sort'|'policy-sort'|'map-service'|'map-caller'|'service'|'path'|'client'|
- *   'status'|'cause'|'text'} Setting
+ *   'status'|'cause'|'text'|'only-services'|'only-client'|'only-kind'} Setting
  * @typedef {Partial<Record<Setting, string>>} Settings
  */
 
