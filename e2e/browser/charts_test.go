@@ -136,7 +136,7 @@ func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	waitForText(ctx, t, "#map-details", "Policies of cart.shop")
 	waitForText(ctx, t, "#services tr.open", "Dashed lines mark changes")
 	waitForScript(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("cart.")`)
-	waitForScript(ctx, t, `document.querySelector("input[name=client]").value.endsWith("/sa/frontend")`)
+	waitForText(ctx, t, "#selection-text", "Only Service cart.shop; client web/frontend.")
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)
 	}
