@@ -41,6 +41,8 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"go mod ", "e2e/api/authzguide and e2e/api/extensions"},
 	{"go run ", "the same"},
 	{"go test -v ./table ", "the same"},
+	{"go test -v ./middleware ", "the same"},
+	{"curl http://localhost:8081 ", "the same"},
 	{"curl localhost:8080/", "the same"},
 	{"curl --cacert root-cert.pem ", "the same"},
 	{"curl http://127.0.0.1:15", "release/readme_test.go"},
