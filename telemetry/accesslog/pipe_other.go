@@ -4,7 +4,6 @@ package accesslog
 
 import "io"
 
-// growPipeBuffer does nothing on platforms other than Linux, where waypoints
-// run. See pipe_linux.go.
-
+// growPipeBuffer does nothing, because only Linux can resize a pipe. See
+// pipe_linux.go.
 func growPipeBuffer(io.Writer) {}
