@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A generated policy for pods admits the waypoint that the input gives their Service. This
@@ -57,10 +58,7 @@ func (pg *PolicyGenerator) checkForwarders(policies []GeneratedPolicy) error {
 			return p.Service != service && !sharesPods
 		})
 		for _, w := range slices.Concat(pg.forwarders[service], pg.routingWaypoints(service)) {
-			principal := manifest.DefaultTrustDomain + "/ns/" + w.Namespace + "/sa/" + w.Name
-			if pg.Mesh != nil {
-				principal = pg.Mesh.WaypointPrincipal(w)
-			}
+			principal := pg.waypointPrincipal(w)
 			admits := func(p *GeneratedPolicy) bool { return p.admits(principal) }
 			if len(atPods) > 0 && !slices.ContainsFunc(atPods, admits) {
 				messages = append(messages, fmt.Sprintf("policy %s/%s would deny the waypoint %q, which sends requests to the pods of %s; "+
@@ -74,4 +72,17 @@ func (pg *PolicyGenerator) checkForwarders(policies []GeneratedPolicy) error {
 		return nil
 	}
 	return errors.New(slices.Min(messages))
+}
+
+// waypointPrincipal returns the identity of the waypoint w. Without manifests, it assumes
+// Istio's defaults, by which the service account is named after the Gateway.
+func (pg *PolicyGenerator) waypointPrincipal(w istio.Object) string {
+	if pg.Mesh != nil {
+		return pg.Mesh.WaypointPrincipal(w)
+	}
+	return istioname.Principal{
+		TrustDomain:    manifest.DefaultTrustDomain,
+		Namespace:      w.Namespace,
+		ServiceAccount: w.Name,
+	}.String()
 }
