@@ -1,6 +1,7 @@
 package exchange
 
 import (
+	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -8,6 +9,97 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
+
+// resolveClientAddress determines the client's IP address and stores it in
+// Record.DownstreamRemote. Logs, rate limits and hashing use that
+// address. The result is false if the request was rejected.
+//
+// As in Envoy, the connection manager's settings select the address:
+//
+//   - By default, it is the last entry of X-Forwarded-For. Each trusted hop
+//     moves one entry to the left. The header is forwarded unchanged.
+//   - With use_remote_address, the connection's remote address counts as the
+//     last entry.
+//   - With original_ip_detection_extensions, see detectClientAddress.
+//
+// If these rules yield no address, the connection's remote address is used. A
+// CONNECT request always uses the remote address, because ipBlocks are matched
+// against it.
+//
+// If the user has listed the gateways, only they can set that address. With or without
+// the list, policies must allow both the header's address and the own address of a client
+// that is not a gateway.
+func (e *exchange) resolveClientAddress() bool {
+	if e.fwd.req.Method == http.MethodConnect {
+		return true
+	}
+	r := &e.fwd.rec
+	fields := &e.fwd.req.Fields
+	hops := int(e.hcm.XFFTrustedHops)
+	trusted := e.fwd.proxy.trustedGateways().Matches(r.PeerPrincipal)
+	if !trusted {
+		e.removeUntrustedHeaders(header.NewIDSet(header.XEnvoyExternalAddress))
+	}
+	if e.hcm.UseRemoteAddress {
+		hops-- // the peer counts as the last hop
+	}
+	client, ok := addressFromXFF(fields, hops)
+	if len(e.hcm.AddressDetectors) > 0 {
+		var status int
+		if client, status = e.detectClientAddress(); status != 0 {
+			rejection := endReasonNoClientIP.localReply()
+			rejection.Status = status
+			e.sendLocalReply(rejection)
+			return false
+		}
+		ok = client.IsValid()
+	}
+	if ok && trusted {
+		r.DownstreamRemote = netip.AddrPortFrom(client, 0)
+		r.DownstreamDirectRemote = e.x.Conn.RemoteAddr
+		e.x.ForwardedByNonGateway = !e.isFromGateway()
+	} else if ok {
+		e.x.UntrustedClientAddr = client
+	}
+	if e.hcm.UseRemoteAddress {
+		e.setForwardedHeaders()
+	}
+	return true
+}
+
+// setForwardedHeaders passes the client's address to the backend in
+// x-forwarded-for and x-envoy-external-address, as an edge proxy does.
+func (e *exchange) setForwardedHeaders() {
+	fields := &e.fwd.req.Fields
+	if !e.hcm.SkipXFFAppend {
+		e.appendPeerToXFF()
+	}
+	client := e.fwd.rec.DownstreamRemote.Addr()
+	if !e.fwd.rec.DownstreamDirectRemote.IsValid() {
+		client = client.Unmap()
+	}
+	if client.IsValid() {
+		fields.Set(header.XEnvoyExternalAddress, client.String())
+	}
+}
+
+// addressFromXFF returns the rightmost address in x-forwarded-for after
+// ignoring the given number of entries at the end. Repeated headers form one
+// list. As in Envoy, an entry with a port or in brackets is invalid.
+func addressFromXFF(fields *header.Fields, skip int) (netip.Addr, bool) {
+	if skip < 0 || !fields.Has(header.XForwardedFor) {
+		return netip.Addr{}, false
+	}
+	list, _ := fields.Joined("x-forwarded-for")
+	for ; skip > 0; skip-- {
+		comma := strings.LastIndexByte(list, ',')
+		if comma < 0 {
+			return netip.Addr{}, false
+		}
+		list = list[:comma]
+	}
+	return parseClientIP(list[strings.LastIndexByte(list, ',')+1:])
+}
 
 // detectClientAddress determines the client's IP address with the connection
 // manager's original_ip_detection_extensions, and returns the first address
@@ -86,4 +178,12 @@ func (e *exchange) isForwarded() bool {
 	list, hasHeader := e.fwd.req.Fields.Joined("x-forwarded-for")
 	isOwnEntry := list == e.x.Conn.RemoteAddr.Addr().Unmap().String() // see appendPeerToXFF
 	return hasHeader && !isOwnEntry
+}
+
+// trustedGateways returns the identities of [Proxy.SetTrustedGateways].
+func (px *Proxy) trustedGateways() compiled.IdentityPatterns {
+	if ids := px.gateways.Load(); ids != nil {
+		return *ids
+	}
+	return nil
 }

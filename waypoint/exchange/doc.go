@@ -3,7 +3,7 @@
 // the next step:
 //
 //	run                exchange.go   runs all steps
-//	prepareRequest     sanitize.go   normalizes the path, sanitizes headers, and sets
+//	prepareRequest     prepare.go    normalizes the path, sanitizes headers, and sets
 //	                                 the client address, request ID and trace span
 //	runRequestFilters  exchange.go   runs the chain's filters in the configured order
 //	forwardRequest     forward.go    selects the route and cluster, and retries
@@ -12,6 +12,9 @@
 //	forwardResponse    response.go   runs the filters in reverse order, and copies
 //	                                 the response body and trailers
 //	emitTelemetry      telemetry.go  sends the record to metrics, logs and the span
+//
+// sanitize.go removes the headers that a client must not set, and
+// clientaddress.go determines the client's address.
 //
 // reasons.go decides how a request without an upstream response ends and
 // whether it is retried, and reply.go sends the local reply. deadlines.go
