@@ -54,12 +54,13 @@ func (e *exchange) resolveClientAddress() bool {
 		}
 		ok = client.IsValid()
 	}
+	if ok {
+		e.x.ForwardedClient = client
+	}
 	if ok && trusted {
 		r.DownstreamRemote = netip.AddrPortFrom(client, 0)
 		r.DownstreamDirectRemote = e.x.Conn.RemoteAddr
-		e.x.ForwardedByNonGateway = !e.isFromGateway()
-	} else if ok {
-		e.x.UntrustedClientAddr = client
+		e.x.ForwardedByGateway = e.isFromGateway()
 	}
 	if e.hcm.UseRemoteAddress {
 		e.setForwardedHeaders()
@@ -172,7 +173,7 @@ func (e *exchange) appendPeerToXFF() {
 // isForwarded reports whether the caller has named another client, even if that claim is
 // untrusted or is no valid address.
 func (e *exchange) isForwarded() bool {
-	if client, _ := e.x.ForwardedClient(); client.IsValid() {
+	if e.x.ForwardedClient.IsValid() {
 		return true
 	}
 	list, hasHeader := e.fwd.req.Fields.Joined("x-forwarded-for")

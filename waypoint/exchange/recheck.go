@@ -137,16 +137,16 @@ func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 	}
 	current := e.versionOf(chain.HTTP, e.recheck.snapshots.First())
 	fixed := recheck.FixedAttributes{
-		DownstreamConn:        e.x.Conn,
-		Remote:                e.fwd.rec.DownstreamRemote,
-		DirectRemote:          e.fwd.rec.DownstreamDirectRemote,
-		Route:                 e.recheck.route,
-		ForwardedByNonGateway: e.x.ForwardedByNonGateway,
-		UntrustedClientAddr:   e.x.UntrustedClientAddr,
-		UntrustedHeaders:      e.x.UntrustedHeaders,
-		IgnorePathParameters:  e.x.IgnorePathParameters,
-		KeepEscapedSlashes:    e.x.KeepEscapedSlashes,
-		HoldNotice:            current.HoldNotice,
+		DownstreamConn:       e.x.Conn,
+		Remote:               e.fwd.rec.DownstreamRemote,
+		DirectRemote:         e.fwd.rec.DownstreamDirectRemote,
+		Route:                e.recheck.route,
+		ForwardedClient:      e.x.ForwardedClient,
+		ForwardedByGateway:   e.x.ForwardedByGateway,
+		UntrustedHeaders:     e.x.UntrustedHeaders,
+		IgnorePathParameters: e.x.IgnorePathParameters,
+		KeepEscapedSlashes:   e.x.KeepEscapedSlashes,
+		HoldNotice:           current.HoldNotice,
 	}
 	e.recheck.checkedChain = chain
 	e.recheck.result = recheck.CheckRequest(e.hcm.RecheckPlan, current.RecheckPlan, &e.recheck.snapshots, fixed)

@@ -218,7 +218,8 @@ func TestResetClearsRequestFields(t *testing.T) {
 		Response:             &message.Head{},
 		IgnorePathParameters: true,
 		KeepEscapedSlashes:   true,
-		UntrustedClientAddr:  netip.MustParseAddr("192.0.2.1"),
+		ForwardedClient:      netip.MustParseAddr("192.0.2.1"),
+		ForwardedByGateway:   true,
 	}
 	x.SetBodyBufferLimit(1)
 	x.Reset()

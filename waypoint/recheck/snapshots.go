@@ -131,12 +131,12 @@ type FixedAttributes struct {
 	// Route is the route on which the request was forwarded, or nil.
 	Route filter.PrefixRewriter
 	// The remaining fields are those of [filter.Exchange].
-	ForwardedByNonGateway bool
-	UntrustedClientAddr   netip.Addr
-	UntrustedHeaders      *header.Fields
-	IgnorePathParameters  bool
-	KeepEscapedSlashes    bool
-	HoldNotice            string
+	ForwardedClient      netip.Addr
+	ForwardedByGateway   bool
+	UntrustedHeaders     *header.Fields
+	IgnorePathParameters bool
+	KeepEscapedSlashes   bool
+	HoldNotice           string
 }
 
 // CheckRequest decides whether an in-flight request is kept, drained or denied
@@ -166,15 +166,15 @@ func Measure(probe filter.DryRunProbe, stages int, s *Snapshots, fixed FixedAttr
 func (s *Snapshots) exchange(stages int, fixed FixedAttributes) *filter.Exchange {
 	at := &s.snapshots[stages]
 	x := &filter.Exchange{
-		Conn:                  fixed.DownstreamConn,
-		Request:               at.head,
-		Metadata:              at.dynamicMetadata,
-		State:                 at.filterState,
-		UntrustedClientAddr:   fixed.UntrustedClientAddr,
-		UntrustedHeaders:      fixed.UntrustedHeaders,
-		ForwardedByNonGateway: fixed.ForwardedByNonGateway,
-		IgnorePathParameters:  fixed.IgnorePathParameters,
-		KeepEscapedSlashes:    fixed.KeepEscapedSlashes,
+		Conn:                 fixed.DownstreamConn,
+		Request:              at.head,
+		Metadata:             at.dynamicMetadata,
+		State:                at.filterState,
+		ForwardedClient:      fixed.ForwardedClient,
+		UntrustedHeaders:     fixed.UntrustedHeaders,
+		ForwardedByGateway:   fixed.ForwardedByGateway,
+		IgnorePathParameters: fixed.IgnorePathParameters,
+		KeepEscapedSlashes:   fixed.KeepEscapedSlashes,
 		Record: &telemetry.Record{
 			Start:                  time.Now(),
 			DownstreamRemote:       fixed.Remote,

@@ -258,8 +258,8 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 		"remote_ip is the client's": {
 			principal: `{"remote_ip":{"address_prefix":"192.0.2.1","prefix_len":32}}`,
 			change: func(x *filter.Exchange) {
-				x.Record.DownstreamRemote = netip.MustParseAddrPort("192.0.2.1:0")
-				x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
+				x.ForwardedClient = netip.MustParseAddr("192.0.2.1")
+				x.ForwardedByGateway = true
 			},
 		},
 		"destination_ip": {

@@ -59,7 +59,7 @@ func TestDenialNamesCauseAndRemedy(t *testing.T) {
 		x.Callbacks = &FakeCallbacks{MatchedRoute: prefixRemover("/app")}
 		x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
 		x.Record.DownstreamRemote = netip.MustParseAddrPort("192.0.2.7:0")
-		x.ForwardedByNonGateway = true
+		x.ForwardedClient = x.Record.DownstreamRemote.Addr()
 		buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+c.rules+`}`).Request(x)
 		d := x.Record.Authz
 		if !strings.Contains(d.Detail, c.reason) {

@@ -44,7 +44,7 @@ func TestDenialRecordsSettingThatLiftsIt(t *testing.T) {
 		x := filtertest.New("GET", c.path)
 		x.Callbacks = &filtertest.FakeCallbacks{Later: filters[1:]}
 		x.Record.FilterChain = c.chain
-		x.UntrustedClientAddr = netip.MustParseAddr("192.0.2.7")
+		x.ForwardedClient = netip.MustParseAddr("192.0.2.7")
 		if filters[0].Request(x) == filter.Continue {
 			t.Fatalf("%s: the request is allowed, want a denial", c.about)
 		}

@@ -36,7 +36,7 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	x.KeepEscapedSlashes = true
 	x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
 	x.Record.DownstreamRemote = netip.MustParseAddrPort("192.0.2.1:0")
-	x.ForwardedByNonGateway = true
+	x.ForwardedClient = x.Record.DownstreamRemote.Addr()
 	x.Callbacks = &filtertest.FakeCallbacks{MatchedRoute: prefixRemover("/a")}
 	a := newHTTPRequestAttributes(x)
 	request := reflect.ValueOf(&a.authzRequest).Elem()
