@@ -10,4 +10,13 @@ const (
 	// TargetRefsCaution follows the advice to move rules from a selector to
 	// targetRefs.
 	TargetRefsCaution = "A waypoint must exist first, so give the Service one if it has none. " + EnrollmentCaution
+
+	// LabelCaution follows the advice to change a waypoint label by hand.
+	LabelCaution = `Another waypoint can allow requests that are denied today; "waypoint apply" checks that before it sets a label.`
+
+	// TrafficTypeCaution follows the advice to let a waypoint handle more traffic.
+	TrafficTypeCaution = "Pods that admit the waypoint then also admit every client that the waypoint allows."
+
+	// AllowCaution follows the advice to add a target to a policy.
+	AllowCaution = "A second ALLOW policy for the same Service allows requests that the first one denies."
 )

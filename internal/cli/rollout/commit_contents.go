@@ -156,7 +156,7 @@ func (c *comparison) uncommittedPolicies(steps []KubectlStep) (changes []Manifes
 		return nil // the comparison has reported an error
 	}
 
-	edits, unknown := c.cluster.findUncommittedEdits(c.waypoint, identityOf(model, c.waypoint))
+	edits, unknown := c.cluster.findUncommittedEdits(c.waypoint, model.WaypointPrincipal(c.waypoint.object()))
 	for _, e := range edits {
 		spec := pick(e.object.spec, e.field)
 		if e.field == "targetRefs" {
@@ -240,7 +240,7 @@ func (c *comparison) forgetWaypointSteps() (steps []KubectlStep) {
 	if err != nil {
 		return steps
 	}
-	identity, _ := istioname.ParsePrincipal(identityOf(model, w))
+	identity, _ := istioname.ParsePrincipal(model.WaypointPrincipal(w.object()))
 	isShared := slices.ContainsFunc(sn.Pods, func(p kubeObject) bool {
 		return p.serviceAccount() == identity.ServiceAccount && p.Metadata.Labels[gatewayNameLabel] != w.name
 	})

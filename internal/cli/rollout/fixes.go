@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/verdict"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
@@ -40,7 +41,7 @@ func (c *comparison) addFix(t *transition) {
 	case to.deniedIdentity == "" && from.waypoint == noWaypoint:
 		addOnce(&c.Fixes,
 			"behind a waypoint, the pods see its identity instead of the client's: copy the rules about clients to a policy whose targetRefs name %s",
-			policyTarget(d, to.waypoint))
+			verdict.PolicyTarget(d, to.waypoint.object()))
 	case to.waypoint == from.waypoint && c.repairs.restored[d]:
 		addOnce(&c.Fixes,
 			"%s lacks policies of its previous waypoint: to restore them, use --force; to keep its access as it is, annotate %s with %s=%s",
@@ -54,19 +55,12 @@ func (c *comparison) addFix(t *transition) {
 			"give %s the same policies at waypoint %s as at %s: if only one has a policy, name its Services in the targetRefs instead of the Gateway; %s",
 			d, to.waypoint, from.waypoint, retargetCaution)
 	case from.waypoint == noWaypoint:
-		c.addIdentityFix(nil, d, "", identityOf(after, to.waypoint))
+		c.addIdentityFix(nil, d, "", after.WaypointPrincipal(to.waypoint.object()))
 	default:
-		c.addIdentityFix(c.cluster.in(d.Namespace), d, identityOf(after, from.waypoint), identityOf(after, to.waypoint))
+		oldIdentity := after.WaypointPrincipal(from.waypoint.object())
+		newIdentity := after.WaypointPrincipal(to.waypoint.object())
+		c.addIdentityFix(c.cluster.in(d.Namespace), d, oldIdentity, newIdentity)
 	}
-}
-
-// policyTarget returns what the targetRefs of a policy must name to protect d at
-// the waypoint w. They cannot name a workload.
-func policyTarget(d istio.Object, w waypointRef) string {
-	if d.Kind == "Workload" {
-		return "Gateway " + w.String()
-	}
-	return d.String()
 }
 
 // annotatedPart returns the words for the objects of d that hold its annotations.

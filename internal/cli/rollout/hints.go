@@ -20,23 +20,11 @@ const guidesURL = "https://github.com/gowaypoint/gowaypoint/blob/main/docs/guide
 
 const (
 	// enrollmentCautions follow the advice to give a Service a waypoint by hand.
-	enrollmentCautions = findingid.EnrollmentCaution + " " + labelCaution
-	// labelCaution follows the advice to change a waypoint label by hand.
-	labelCaution = `Another waypoint can allow requests that are denied today; "waypoint apply" checks that before it sets a label.`
-	// trafficTypeCaution follows the advice to let a waypoint handle more traffic.
-	trafficTypeCaution = "Pods that admit the waypoint then also admit every client that the waypoint allows."
-	// AllowCaution follows the advice to add a target to a policy.
-	AllowCaution = "A second ALLOW policy for the same Service allows requests that the first one denies."
+	enrollmentCautions = findingid.EnrollmentCaution + " " + findingid.LabelCaution
 	// retargetCaution follows the advice to name Services in place of a Gateway.
 	retargetCaution = "check that edit, because an ALLOW policy can open a Service that it newly names, " +
 		"and a policy for Services does not protect pod IPs"
 )
-
-// HeadlessHint is the advice for a headless Service that is labeled to use a
-// waypoint for Services.
-const HeadlessHint = "If it needs no waypoint, as a database may not, label it " + useWaypointLabel + "=none. " +
-	"Otherwise, label the waypoint " + waypointForLabel + "=all, or give the Service a cluster IP. " +
-	findingid.EnrollmentCaution + " " + trafficTypeCaution
 
 // A repair is the command that moves an account's strays to its waypoint and
 // restores the waypoint's policies. It keeps the image and a canary.
@@ -268,7 +256,7 @@ func findAllowed(before, after *manifest.Set, skipClient string) (string, error)
 			continue
 		}
 		traffic := exceptClient(policydiff.TrafficTo(d, before, after), skipClient)
-		change, err := findChangeIn(traffic, before, after, d, allowsMore)
+		change, err := policydiff.FindChangeIn(traffic, before, after, d, policydiff.AllowsMore)
 		if change != nil {
 			return fmt.Sprintf("%v at %s", &change.ExampleRequest, d), nil
 		}

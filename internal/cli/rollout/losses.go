@@ -61,7 +61,7 @@ func (c *comparison) addLossesOf(m move, after objectSet, model *manifest.Set) {
 		c.compareProxySettings(m, old, next)
 		c.comparePodSettings(m, old, next)
 		c.compareAttachments(m, old, next)
-		c.compareServerAccess(m, identityOf(model, m.from), identityOf(model, m.to))
+		c.compareServerAccess(m, model.WaypointPrincipal(m.from.object()), model.WaypointPrincipal(m.to.object()))
 	}
 }
 
@@ -287,7 +287,7 @@ func (sn *Snapshot) admitsOnly(n *Snapshot, service istio.Object, a, b string) (
 	}
 	evaluator := proxypath.Evaluator{Manifests: set}
 	for _, port := range set.Ports(service) {
-		options := pathOptions(set, service, true)
+		options := proxypath.OptionsTo(set, service, true)
 		options.Port = port.Number
 		paths, err := evaluator.PossibleProxyPaths(options)
 		if err != nil {

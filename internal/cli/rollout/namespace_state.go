@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
@@ -179,6 +181,12 @@ func (r waypointRef) String() string { return r.namespace + "/" + r.name }
 
 // key returns the key of the waypoint's Gateway in an [objectSet].
 func (r waypointRef) key() string { return objectKey("Gateway", r.namespace, r.name) }
+
+// object returns the waypoint's Gateway, as a model names it.
+func (r waypointRef) object() istio.Object { return manifest.GatewayObject(r.namespace, r.name) }
+
+// refTo returns the reference to a Gateway of a model.
+func refTo(gateway istio.Object) waypointRef { return waypointRef{gateway.Namespace, gateway.Name} }
 
 // noWaypoint is the zero value, for comparisons.
 var noWaypoint waypointRef

@@ -53,7 +53,7 @@ func (c *comparison) addUncommittedEdits() {
 	if err != nil {
 		return // the comparison has reported it
 	}
-	edits, unknown := c.cluster.findUncommittedEdits(c.waypoint, identityOf(model, c.waypoint))
+	edits, unknown := c.cluster.findUncommittedEdits(c.waypoint, model.WaypointPrincipal(c.waypoint.object()))
 	for _, e := range edits {
 		addOnce(&c.Unsafe, "%s", e.risk)
 		c.addManifestFix(e.manifestEdit)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/verdict"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
@@ -155,11 +156,11 @@ func (c *policyChecker) harmOfStray(o *kubeObject, models func() (strayModels, e
 	}
 	evades := func(change *policydiff.DecisionChange) bool {
 		// Pods that deny the waypoint itself are a reason to roll back.
-		options := pathOptions(intended, d, change.ExampleRequest.IsTCPConnection)
+		options := proxypath.OptionsTo(intended, d, change.ExampleRequest.IsTCPConnection)
 		there, _ := evaluate(policydiff.PolicyRevision{Manifests: intended, Options: options}, &change.ExampleRequest)
-		return allowsMore(change) && there.deniedIdentity == ""
+		return policydiff.AllowsMore(change) && there.deniedIdentity == ""
 	}
-	change, err := findChange(intended, actual, d, evades)
+	change, err := policydiff.FindChange(intended, actual, d, evades)
 	if change != nil {
 		return fmt.Sprintf("it allows %v, which is %s there (%s)", &change.ExampleRequest, change.Before.Decision, change.Before.DecidedBy), nil
 	}
@@ -181,17 +182,13 @@ func isUnreachable(set *manifest.Set, d istio.Object) bool {
 		q := &query.Query{
 			IsTCPConnection:   true,
 			Port:              port.Number,
-			ClientIdentity:    set.Principal(d.Namespace, anyClient),
+			ClientIdentity:    set.Principal(d.Namespace, verdict.AnyClient),
 			PrefersKnownPodIP: true,
 		}
-		results, err := evaluator.Evaluate(pathOptions(set, d, true), q)
-		if err != nil || !slices.ContainsFunc(slices.Concat(results.Results...), isDenialByZtunnel) {
+		results, err := evaluator.Evaluate(proxypath.OptionsTo(set, d, true), q)
+		if err != nil || !slices.ContainsFunc(slices.Concat(results.Results...), proxypath.IsDenialByZtunnel) {
 			return false
 		}
 	}
 	return true
-}
-
-func isDenialByZtunnel(p proxypath.ProxyResult) bool {
-	return p.Enforcer == istio.ByZtunnel && p.Decision() == proxypath.Deny
 }

@@ -138,9 +138,9 @@ func (c *policyChecker) checkSiblingGaps(n *Snapshot, gaps []siblingGap) (report
 		err := modelErr
 		if err == nil {
 			// Pods that admit only the waypoint are protected.
-			waypoint := identityOf(c.set, n.effectiveWaypoint(gap.guarded))
+			waypoint := c.set.WaypointPrincipal(n.effectiveWaypoint(gap.guarded).object())
 			traffic := exceptClient(policydiff.TrafficTo(d, intended, intended), waypoint)
-			change, err = findChangeIn(traffic, intended, c.set, d, allowsMore)
+			change, err = policydiff.FindChangeIn(traffic, intended, c.set, d, policydiff.AllowsMore)
 		}
 		switch {
 		case change != nil:
@@ -161,7 +161,7 @@ func (c *policyChecker) siblingHint(n *Snapshot, gap *siblingGap) string {
 	waypoint := waypointOf(c.set, gap.open.destination())
 	if gap.open.isHeadless() || waypoint == noWaypoint {
 		return fmt.Sprintf("Unless that is intended, add a DENY policy that selects the pods and has notPrincipals: [%s].",
-			identityOf(c.set, n.effectiveWaypoint(gap.guarded)))
+			c.set.WaypointPrincipal(n.effectiveWaypoint(gap.guarded).object()))
 	}
 	hasAllowPolicy := slices.ContainsFunc(c.cluster.allPolicies(), func(p kubeObject) bool {
 		onService := p.namespace() == n.namespaceName() && p.targets("Service", gap.open.Metadata.Name)

@@ -119,7 +119,7 @@ func (c *policyChecker) checkUncommittedEdits() {
 		return
 	}
 	r, w := c.report, c.report.waypoint()
-	edits, unknown := c.cluster.findUncommittedEdits(w, identityOf(c.set, w))
+	edits, unknown := c.cluster.findUncommittedEdits(w, c.set.WaypointPrincipal(w.object()))
 	for _, e := range edits {
 		hint := "To keep it, " + e.advice(w.namespace) + ". " + c.cluster.labelsToCommit(w)
 		r.addCheck("policy", Failed, e.risk, strings.TrimSpace(hint))

@@ -1,4 +1,4 @@
-package rollout
+package verdict
 
 import (
 	"fmt"
@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// In verdictMesh, cart uses the waypoint, and nothing uses Gateway second.
-const verdictMesh = `
+// In shopMesh, cart uses the waypoint, and nothing uses Gateway second.
+const shopMesh = `
 {apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: waypoint}, spec: {gatewayClassName: istio-waypoint}}
@@ -26,8 +26,13 @@ const verdictMesh = `
 {apiVersion: v1, kind: Pod, metadata: {name: job, labels: {app: job}}, spec: {}}
 `
 
-// readPolicies returns mesh with a policy for each of the specs.
+// readPolicies returns mesh with a policy for each of the specs. In those, GATEWAY and
+// SERVICE stand for the start of a targetRef.
 func readPolicies(mesh string, specs ...string) *manifest.Set {
+	abbreviations := strings.NewReplacer(
+		"GATEWAY", "group: gateway.networking.k8s.io, kind: Gateway, name",
+		"SERVICE", `group: "", kind: Service, name`,
+	)
 	for i, spec := range specs {
 		mesh += fmt.Sprintf("\n---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p%d}, spec: {%s}}",
 			i, abbreviations.Replace(spec))
@@ -36,7 +41,7 @@ func readPolicies(mesh string, specs ...string) *manifest.Set {
 	return testutil.Must(manifest.Read([]manifest.SourceFile{file}, manifest.Options{Namespace: "shop"}))
 }
 
-func TestJudgePolicy(t *testing.T) {
+func TestJudge(t *testing.T) {
 	const (
 		cart     = "selector: {matchLabels: {app: cart}}, "
 		job      = "selector: {matchLabels: {app: job}}, "
@@ -46,15 +51,16 @@ func TestJudgePolicy(t *testing.T) {
 	)
 	deny := func(rule string) string { return cart + "action: DENY, rules: [{" + rule + "}]" }
 	source := func(fields string) string { return deny("from: [{source: {" + fields + "}}]") }
+	const sharedListener = "listeners: [{name: mesh, port: 15008, protocol: HBONE, allowedRoutes: {namespaces: {from: All}}}], "
 	forPods := []string{"{name: waypoint}", "{name: waypoint, labels: {istio.io/waypoint-for: all}}"}
 	shared := []string{
 		"use-waypoint: waypoint", "use-waypoint: waypoint, istio.io/use-waypoint-namespace: infra",
-		"{name: waypoint}, spec: {", "{name: waypoint, namespace: infra}, spec: {" + abbreviations.Replace("SHARED, "),
+		"{name: waypoint}, spec: {", "{name: waypoint, namespace: infra}, spec: {" + sharedListener,
 	}
 	type list = []string
 	for _, c := range []struct {
 		name             string
-		replace          list // in verdictMesh
+		replace          list // in shopMesh
 		policies         list // the first is judged
 		failure, warning string
 	}{
@@ -98,10 +104,10 @@ func TestJudgePolicy(t *testing.T) {
 		{name: "exception for a shared waypoint", replace: shared, policies: list{source("notNamespaces: [infra]")}},
 		{name: "hidden by a shared waypoint", replace: shared, policies: list{source("namespaces: [web]")}, failure: hidden},
 	} {
-		set := readPolicies(strings.NewReplacer(c.replace...).Replace(verdictMesh), c.policies...)
+		set := readPolicies(strings.NewReplacer(c.replace...).Replace(shopMesh), c.policies...)
 		p := &set.Policy("shop", "p0").Policy
 		set.Mesh.Policies = set.IstioPolicies()
-		v, err := JudgePolicy(set, p, set.Mesh.WhoEnforces(p))
+		v, err := Judge(set, p, set.Mesh.WhoEnforces(p))
 		testutil.NoError(t, err)
 		ids := func(pitfalls []istio.Pitfall) (all string) {
 			for _, pitfall := range pitfalls {
@@ -111,58 +117,6 @@ func TestJudgePolicy(t *testing.T) {
 		}
 		if ids(v.Failures) != c.failure || ids(v.Warnings) != c.warning {
 			t.Errorf("%s: got %+v, want the failure %q and the warning %q", c.name, v, c.failure, c.warning)
-		}
-	}
-}
-
-func TestHeadlessServiceBypassesPolicy(t *testing.T) {
-	on := func(action, port string) string {
-		return fmt.Sprintf(`targetRefs: [{GATEWAY: waypoint}], action: %s, rules: [{to: [{operation: {ports: [%q]}}]}]`, action, port)
-	}
-	const database = "{name: tcp, port: 5432}"
-	for _, c := range []struct {
-		ports                    string
-		policies                 []string // the first is judged
-		isBypassed, mayServeHTTP bool
-	}{
-		{ports: database, policies: []string{on("DENY", "80")}},
-		{ports: database, policies: []string{on("DENY", "80"), on("DENY", "5432"), on("ALLOW", "80")}},
-		{ports: database, policies: []string{on("DENY", "5432")}, isBypassed: true},
-		{ports: database, policies: []string{on("ALLOW", "80")}, isBypassed: true},
-		{ports: database, policies: []string{on("ALLOW", "80"), on("ALLOW", "5432")}},
-		{ports: database, policies: []string{on("ALLOW", "5432"), on("DENY", "5432")}},
-		{ports: database + ", {name: http, port: 80}", policies: []string{on("DENY", "80")}, isBypassed: true, mayServeHTTP: true},
-		{policies: []string{on("DENY", "80")}, isBypassed: true, mayServeHTTP: true},
-	} {
-		const service = "---\n{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {clusterIP: None, selector: {app: job}, ports: [%s]}}"
-		set := readPolicies(verdictMesh+fmt.Sprintf(service, c.ports), c.policies...)
-		db := istio.Object{Kind: "Service", Namespace: "shop", Name: "db"}
-		got, err := IsBypassedByHeadless(set, db, manifest.GatewayObject("shop", "waypoint"), &set.Policy("shop", "p0").Policy)
-		testutil.NoError(t, err)
-		if got != c.isBypassed || MayServeHTTP(set, db) != c.mayServeHTTP {
-			t.Errorf("%+v: the policy is bypassed: %t, and the Service may serve HTTP: %t", c, got, MayServeHTTP(set, db))
-		}
-	}
-}
-
-func TestDestinationIsUnreachable(t *testing.T) {
-	const lock = "rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]"
-	direct := strings.Replace(verdictMesh, "use-waypoint: waypoint", "use-waypoint: none", 1)
-	twoPorts := strings.Replace(direct, "port: 80}", "port: 80}, {name: tcp, port: 90}", 1)
-	for _, c := range []struct {
-		name, mesh string
-		policies   []string
-		want       bool
-	}{
-		{name: "no policy", mesh: direct},
-		{name: "pods require a waypoint that is not used", mesh: direct, policies: []string{lock}, want: true},
-		{name: "pods require their waypoint", mesh: verdictMesh, policies: []string{lock}},
-		{name: "the waypoint denies", mesh: verdictMesh, policies: []string{"targetRefs: [{SERVICE: cart}]"}},
-		{name: "one port is open", mesh: twoPorts, policies: []string{lock, `rules: [{to: [{operation: {ports: ["90"]}}]}]`}},
-	} {
-		cart := istio.Object{Kind: "Service", Namespace: "shop", Name: "cart"}
-		if got := isUnreachable(readPolicies(c.mesh, c.policies...), cart); got != c.want {
-			t.Errorf("%s: isUnreachable() = %t, want %t", c.name, got, c.want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package rollout
+package verdict
 
 import (
 	"fmt"
@@ -19,8 +19,8 @@ import (
 // This file finds the DENY policies for pods that a waypoint defeats. Behind a
 // waypoint, ztunnel sees the waypoint's identity instead of the client's.
 
-// anyClient names a namespace or a service account that no policy names.
-const anyClient = "any-client"
+// AnyClient names a namespace or a service account that no policy names.
+const AnyClient = "any-client"
 
 // FindHiddenClient returns a pitfall if ztunnel would deny a request because of
 // p, but the request is allowed through a waypoint. It returns nil if there is no
@@ -39,8 +39,8 @@ func FindHiddenClient(
 		if !inScope(d) {
 			continue
 		}
-		w := waypointOf(actual, d)
-		if w == noWaypoint {
+		w := proxypath.WaypointOf(actual, d)
+		if w == (istio.Object{}) {
 			continue
 		}
 		request, err := findHiddenRequest(actual, p, rules, d, w)
@@ -54,16 +54,28 @@ func FindHiddenClient(
 	return nil, incomplete
 }
 
-func describeHiddenClient(d istio.Object, w waypointRef, request *query.Query) *istio.Pitfall {
+func describeHiddenClient(d, w istio.Object, request *query.Query) *istio.Pitfall {
 	return &istio.Pitfall{
 		ID: findingid.SeesWaypointIdentity,
 		Text: fmt.Sprintf("For traffic through Gateway %s, ztunnel sees the waypoint's identity instead of the original client's. "+
 			"The clients that this policy should deny can still connect through the waypoint. "+
-			"For example, %s allows %v.", w, d, request),
-		Fix: "Copy the rules about clients to a DENY policy that targets " + policyTarget(d, w) + ". " +
+			"For example, %s allows %v.", gatewayName(w), d, request),
+		Fix: "Copy the rules about clients to a DENY policy that targets " + PolicyTarget(d, w) + ". " +
 			"Keep this policy for connections that bypass the waypoint.",
 	}
 }
+
+// PolicyTarget returns what the targetRefs of a policy must name to protect d at
+// the waypoint w. They cannot name a workload.
+func PolicyTarget(d, w istio.Object) string {
+	if d.Kind == "Workload" {
+		return "Gateway " + gatewayName(w)
+	}
+	return d.String()
+}
+
+// gatewayName returns the waypoint w as NAMESPACE/NAME.
+func gatewayName(w istio.Object) string { return w.Namespace + "/" + w.Name }
 
 // rulesAboutClients returns the rules of p that may depend on the client, with one
 // source in each. It returns nil unless p is an enforced DENY policy.
@@ -127,10 +139,10 @@ func workloadObject(w *istio.Workload) istio.Object {
 // findHiddenRequest returns a request that one of the rules of p matches, and that
 // d allows through its waypoint w. It returns nil if there is none.
 func findHiddenRequest(
-	set *manifest.Set, p *istio.Policy, rules []*securityv1beta1.Rule, d istio.Object, w waypointRef,
+	set *manifest.Set, p *istio.Policy, rules []*securityv1beta1.Rule, d, w istio.Object,
 ) (*query.Query, error) {
 	// Clients without an identity cannot use a waypoint, and waypoints do not.
-	waypoints := waypointIdentities(set, identityOf(set, w))
+	waypoints := proxypath.WaypointPrincipals(set, set.WaypointPrincipal(w))
 	usesWaypoint := &securityv1beta1.Condition{Key: "source.principal", Values: []string{"*"}, NotValues: waypoints}
 	var meant []*securityv1beta1.Rule
 	for _, rule := range rules {
@@ -148,8 +160,8 @@ func findHiddenRequest(
 		return nil, nil
 	}
 	intended := withOnlyRules(set, p, meant...)
-	change, err := findChange(intended, set, d, func(change *policydiff.DecisionChange) bool {
-		return allowsMore(change) && !change.Before.DecidingRule.IsZero()
+	change, err := policydiff.FindChange(intended, set, d, func(change *policydiff.DecisionChange) bool {
+		return policydiff.AllowsMore(change) && !change.Before.DecidingRule.IsZero()
 	})
 	if change == nil {
 		return nil, err
@@ -160,10 +172,10 @@ func findHiddenRequest(
 // exemptsWaypoint reports whether a rule of p makes an exception for the waypoint w
 // of d. Such a rule is meant for the clients that bypass the waypoint.
 func exemptsWaypoint(
-	set *manifest.Set, p *istio.Policy, rule *securityv1beta1.Rule, d istio.Object, w waypointRef,
+	set *manifest.Set, p *istio.Policy, rule *securityv1beta1.Rule, d, w istio.Object,
 ) (bool, error) {
 	evaluator := proxypath.Evaluator{Manifests: withOnlyRules(set, p, identityConditions(rule))}
-	paths, err := evaluator.PossibleProxyPaths(pathOptions(set, d, true))
+	paths, err := evaluator.PossibleProxyPaths(proxypath.OptionsTo(set, d, true))
 	if err != nil {
 		return false, err
 	}
@@ -176,24 +188,24 @@ func exemptsWaypoint(
 				if err != nil {
 					return false, err
 				}
-				if isDenialByZtunnel(result) {
+				if proxypath.IsDenialByZtunnel(result) {
 					return true, nil
 				}
 			}
 		}
 		return false, nil
 	}
-	deniesWaypoint, err := denies(identityOf(set, w))
+	deniesWaypoint, err := denies(set.WaypointPrincipal(w))
 	if deniesWaypoint || err != nil {
 		return false, err
 	}
 	// An exception for the pods' own namespace is meant for their neighbors, but
 	// one for the namespace of a shared waypoint is meant for that waypoint.
-	deniesOthers, err := denies(set.Principal(w.namespace, anyClient))
-	if deniesOthers || err != nil || w.namespace == d.Namespace {
+	deniesOthers, err := denies(set.Principal(w.Namespace, AnyClient))
+	if deniesOthers || err != nil || w.Namespace == d.Namespace {
 		return deniesOthers, err
 	}
-	return denies(set.Principal(anyClient, anyClient))
+	return denies(set.Principal(AnyClient, AnyClient))
 }
 
 // identityConditions returns rule with only its conditions on the client's identity.

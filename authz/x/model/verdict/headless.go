@@ -1,4 +1,4 @@
-package rollout
+package verdict
 
 import (
 	"slices"
@@ -7,46 +7,19 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/internal/findingid"
 )
 
-// A PolicyVerdict is the opinion of [Status] on the pitfalls of one policy.
-type PolicyVerdict struct {
-	// Failures holds the pitfalls that keep the policy from working as written.
-	Failures []istio.Pitfall
-	// Warnings holds those that may be intended. Mere advice is left out.
-	Warnings []istio.Pitfall
-}
+// This file judges headless Services, whose clients connect to pod IPs and so bypass a
+// waypoint for Services.
 
-func (v *PolicyVerdict) add(pitfall istio.Pitfall, result CheckResult) {
-	switch result {
-	case Failed:
-		v.Failures = append(v.Failures, pitfall)
-	case Warning:
-		v.Warnings = append(v.Warnings, pitfall)
-	case Passed:
-	}
-}
-
-// JudgePolicy rates the pitfalls in e, the enforcement of p in set, as [Status]
-// does. It needs no cluster. It returns an error if it could not determine the
-// effect of a pitfall.
-func JudgePolicy(set *manifest.Set, p *istio.Policy, e istio.Enforcement) (PolicyVerdict, error) {
-	var v PolicyVerdict
-	hidden, err := FindHiddenClient(set, p, e, func(d istio.Object) bool { return d.Namespace == p.Namespace })
-	if err != nil {
-		return v, err
-	}
-	for _, pitfall := range e.Traps {
-		pitfall.Fix = pitfallHint(&pitfall)
-		v.add(pitfall, pitfallResult(pitfall.ID, isEnforced(e), false))
-	}
-	v.add(judgeAdmission(set, p, e))
-	if hidden != nil {
-		v.Failures = append(v.Failures, *hidden)
-	}
-	return v, nil
-}
+// HeadlessHint is the advice for a headless Service that is labeled to use a
+// waypoint for Services.
+const HeadlessHint = "If it needs no waypoint, as a database may not, label it " + mesh.LabelUseWaypoint + "=none. " +
+	"Otherwise, label the waypoint " + mesh.LabelWaypointFor + "=all, or give the Service a cluster IP. " +
+	findingid.EnrollmentCaution + " " + findingid.TrafficTypeCaution
 
 // IsBypassedByHeadless reports whether a headless Service allows a request that the
 // given policies would deny at the waypoint, if the Service had a cluster IP.
@@ -67,7 +40,7 @@ func IsBypassedByHeadless(set *manifest.Set, service, waypoint istio.Object, pol
 			s.Waypoint = &waypoint
 		}
 	}
-	change, err := findChange(intended, set, service, allowsMore)
+	change, err := policydiff.FindChange(intended, set, service, policydiff.AllowsMore)
 	return change != nil, err
 }
 
@@ -76,15 +49,4 @@ func IsBypassedByHeadless(set *manifest.Set, service, waypoint istio.Object, pol
 func MayServeHTTP(set *manifest.Set, service istio.Object) bool {
 	ports := set.Ports(service)
 	return len(ports) == 0 || slices.ContainsFunc(ports, func(p istio.Port) bool { return p.HTTP })
-}
-
-// isEnforced reports whether some enforcer in e is not an unused waypoint.
-func isEnforced(e istio.Enforcement) bool {
-	unused := 0
-	for _, pitfall := range e.Traps {
-		if pitfall.ID == findingid.WaypointUnused {
-			unused++
-		}
-	}
-	return len(e.By) > unused
 }
