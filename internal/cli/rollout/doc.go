@@ -29,7 +29,8 @@
 //
 // A [Switch] changes only a waypoint's image, so it has no decisions to compare.
 // [Switch.Run] samples the old pods, edits the Gateway, and samples the new pods. It
-// restores the image if they crash, fail status, or fail more requests.
+// restores the image if they crash, fail status, or fail more requests. Package
+// [trafficdiff] has the rules for the requests.
 //
 // [Status] changes nothing. It checks the Gateway, its replicas, the labels and the
 // policies. To tell a harmful state from an odd one, it looks for a request that the
@@ -54,9 +55,6 @@
 //   - A pitfall is a reason why a policy may not work as written: an [istio.Pitfall].
 //   - A hold is a pod's last valid configuration, which it keeps after a mistake.
 //   - A sample is the traffic of some replicas during one or more rounds of --verify.
-//     A flow is the part of it that goes to one Service, from one client or from all.
-//     A tally has the counters of a flow, and a finding says whether it got worse. A
-//     doubt makes the result "not verified", but undoes nothing.
 //
 // The remaining sections have the rules of thumb. The manual omits them, because a
 // command that applies one prints its reason and its fix.
@@ -144,27 +142,6 @@
 // it (liftable_denials.go). It undoes nothing else, and status only warns about it. The
 // watch takes at least eight samples if that Envoy has a policy with a path template or a
 // test of the forwarded address.
-//
-// # Rules for a switch
-//
-// A switch is undone in these cases (switch_traffic.go and switch_flow.go):
-//   - In two samples, a service account's share of unsuccessful requests exceeds
-//     twice its old value plus one percentage point, or rises by over five points.
-//     Denials and 4xx responses count as unsuccessful.
-//   - All steady traffic stops, other than that of Services whose canary lets their
-//     clients reconnect to another waypoint. The end of a batch job looks the same.
-//   - A request fails with refused_config, with overload, with an extension's error,
-//     or because of malformed HTTP that Envoy forwards.
-//
-// A switch is kept, but not verified, if a client's 401s, 403s or denied gRPC calls stop
-// or clearly fall, if an active client falls silent, or if a failure's cause is unclear.
-// Denied requests that no client sent again are listed as not checked, even if the
-// result is verified.
-//
-// The comparison uses the metric istio_requests_total. For TCP, or without that metric, it
-// uses Envoy's counters, which show neither clients nor rejected tokens. A waypoint without
-// the metric is therefore not verified if it has JWT validation, external authorization or
-// an extension.
 //
 // # Rules for the warnings of status
 //

@@ -9,6 +9,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/waypointpod"
 	"github.com/gowaypoint/gowaypoint/internal/cli/top"
+	"github.com/gowaypoint/gowaypoint/internal/cli/trafficdiff"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
@@ -43,14 +44,14 @@ func (p *proxyStatus) hasStricterRule() bool {
 	return bytes.Contains(listeners, []byte(`"remote_ip"`)) || bytes.Contains(listeners, []byte("uri_template"))
 }
 
-// liftableDenials describes the denials of the last period that a setting would lift. Their
-// destination must start with one of hosts, so "" selects all. It compares ages, because a
-// replica's clock may differ from the local one.
-func (s sample) liftableDenials(period time.Duration, hosts ...string) (lines []string) {
+// liftableDenials describes the denials in s of the last period that a setting would lift.
+// Their destination must start with one of hosts, so "" selects all. It compares ages,
+// because a replica's clock may differ from the local one.
+func liftableDenials(s trafficdiff.Sample, period time.Duration, hosts ...string) (lines []string) {
 	seen := map[[3]string]bool{}
 	shown := map[string]int{}
 	for i := range s {
-		counters := &s[i].last
+		counters := &s[i].Last
 		for _, c := range counters.LiftableDenials {
 			if strings.HasPrefix(c.Service, "direct-") && !strings.Contains(c.Service, ".") {
 				c.Service = problems.PodIPs // in place of their filter chain
@@ -78,10 +79,10 @@ func settingAdvice(w waypointRef) string {
 		guidesURL+"unexpected-403.md#list-gateways-and-escaped-slashes")
 }
 
-// deniedSinceEnvoy returns an error if a setting would lift a denial at the waypoint w. It
-// covers the given hosts, whose traffic began to leave Envoy at start.
-func (s sample) deniedSinceEnvoy(w waypointRef, start time.Time, hosts ...string) error {
-	lines := s.liftableDenials(time.Since(start), hosts...)
+// deniedSinceEnvoy returns an error if a setting would lift a denial in s, the traffic of
+// the waypoint w. It covers the given hosts, whose traffic began to leave Envoy at start.
+func deniedSinceEnvoy(s trafficdiff.Sample, w waypointRef, start time.Time, hosts ...string) error {
+	lines := liftableDenials(s, time.Since(start), hosts...)
 	if len(lines) == 0 {
 		return nil
 	}
@@ -92,13 +93,13 @@ func (s sample) deniedSinceEnvoy(w waypointRef, start time.Time, hosts ...string
 // checkLiftableDenials warns about the recent denials that a setting would lift. They do
 // not fail the report, because any client can cause one.
 func (r *StatusReport) checkLiftableDenials(proxies []*proxyStatus) {
-	var s sample
+	var s trafficdiff.Sample
 	for _, p := range proxies {
 		if p.topSnapshot != nil {
-			s = append(s, interval{last: *p.topSnapshot})
+			s = append(s, trafficdiff.Interval{Last: *p.topSnapshot})
 		}
 	}
-	for _, line := range s.liftableDenials(recentTime, "") {
+	for _, line := range liftableDenials(s, trafficdiff.RecentTime, "") {
 		r.addCheck("failures", Warning, "in the last minute, "+line, settingAdvice(r.waypoint()))
 	}
 }

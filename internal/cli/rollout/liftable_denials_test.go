@@ -15,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/cli/trafficdiff"
 	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
@@ -48,7 +49,7 @@ type denialScenario struct {
 
 func (c *denialScenario) run(t *testing.T) (result string, watched time.Duration) {
 	r := newSwitchRun(t)
-	r.before = nil
+	r.traffic.Before = nil
 	var switchedAt time.Time
 	image := "a/envoy"
 	r.edit = func(context.Context, []KubectlStep) error {
@@ -74,15 +75,15 @@ func (c *denialScenario) run(t *testing.T) (result string, watched time.Duration
 		p.policies = &loadedPolicies{listeners: []byte(c.listeners)}
 		return &StatusReport{proxies: []*proxyStatus{p}}, nil
 	}
-	r.sample = func(context.Context, bool) (sample, error) {
+	r.sample = func(context.Context, bool) (trafficdiff.Sample, error) {
 		time.Sleep(r.Watch)
 		s := newSample([]routeTraffic{{service: "cart", ok: 1000, denied: 10}})
 		switch {
 		case switchedAt.IsZero() && c.isUnreadable:
 			return nil, errNoPermission
 		case !switchedAt.IsZero() && time.Since(switchedAt) >= c.delay:
-			s[0].first = c.next // the denial happened between two samples
-			s[0].last = c.next
+			s[0].First = c.next // the denial happened between two samples
+			s[0].Last = c.next
 		}
 		return s, nil
 	}
@@ -156,7 +157,7 @@ func TestSwitchWithoutWatchActsAtOnce(t *testing.T) {
 			return newTestWorkload(t, "a/envoy", "a/envoy", readyStatus), nil
 		}
 		r.status = func(context.Context, bool) (*StatusReport, error) { return &StatusReport{}, nil }
-		r.sample = func(context.Context, bool) (sample, error) {
+		r.sample = func(context.Context, bool) (trafficdiff.Sample, error) {
 			t.Error("the switch took a sample")
 			return nil, errNoPermission
 		}
@@ -210,7 +211,8 @@ func TestDenialMovesBackOnlyWhatLeftEnvoy(t *testing.T) {
 			counters.LiftableDenials[0].Service = cmp.Or(c.denied, cartHost)
 			counters.TakenAt = counters.TakenAt.Add(c.age)
 			w, outcome := waypointRef{"shop", "own"}, ""
-			if (sample{{last: counters}}).deniedSinceEnvoy(w, time.Now().Add(-time.Minute), m.leftEnvoy...) != nil {
+			s := trafficdiff.Sample{{Last: counters}}
+			if deniedSinceEnvoy(s, w, time.Now().Add(-time.Minute), m.leftEnvoy...) != nil {
 				r.execute(commandPlan{steps: m.toEnvoy.undo})
 				outcome = m.toEnvoy.outcome
 			}
@@ -398,12 +400,12 @@ func TestStatusWarnsAboutRecentDenial(t *testing.T) {
 }
 
 func TestManyDenialsDoNotHideOtherSetting(t *testing.T) {
-	var s sample
+	var s trafficdiff.Sample
 	for i := range 20 {
-		s = append(s, interval{last: liftable(fmt.Sprint("job", i), "cart", proxysetting.KeepEscapedSlashes)})
+		s = append(s, trafficdiff.Interval{Last: liftable(fmt.Sprint("job", i), "cart", proxysetting.KeepEscapedSlashes)})
 	}
-	s = append(s, interval{last: liftable("nginx", "web", proxysetting.TrustedGateways)})
-	lines := s.liftableDenials(recentTime, "")
+	s = append(s, trafficdiff.Interval{Last: liftable("nginx", "web", proxysetting.TrustedGateways)})
+	lines := liftableDenials(s, trafficdiff.RecentTime, "")
 	if len(lines) != 6 || !strings.Contains(lines[5], proxysetting.TrustedGateways) {
 		t.Errorf("got %q, want five lines for one setting and one for the other", lines)
 	}

@@ -84,7 +84,7 @@ func TestStatusTellsIdleFromFailingServices(t *testing.T) {
 		c.traffic.cause = cause
 		s := newSample([]routeTraffic{c.traffic, {service: "web", ok: 5}})
 		r := &StatusReport{}
-		r.checkFailures([]*proxyStatus{{topSnapshot: &s[0].last, traffic: s}})
+		r.checkFailures([]*proxyStatus{{topSnapshot: &s[0].Last, traffic: s}})
 		got := fmt.Sprint(len(r.Checks), len(r.FailingServices), len(r.IdleServices))
 		if want := fmt.Sprint(c.checks, c.failing, c.idle); got != want {
 			t.Errorf("%s: got %s checks, failing and idle Services, want %s:\n%s", c.name, got, want, formatReport(r))

@@ -2,36 +2,12 @@ package rollout
 
 import (
 	"context"
-	"fmt"
 	"io"
-	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/trafficdiff"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
-
-// A fifth of the gRPC calls have an expired token, on both proxies. Istio's filter
-// labels such a call as HTTP with status 200, because the call never reaches it.
-func TestRefusedGRPCCallsAreNoRegression(t *testing.T) {
-	read := func(envoy bool, refusedStatus string) sample {
-		const series = "istio_requests_total{destination_service=%q,response_code=\"200\",grpc_response_status=%q,response_flags=\"-\"} %d\n"
-		responses := map[string]string{
-			"clusters": `{"cluster_statuses":[{"name":"inbound-vip|81|http|` + cartHost +
-				`","host_statuses":[{"stats":[{"name":"rq_success","value":"400"}]}]}]}`,
-			"stats/prometheus": fmt.Sprintf(series+series, cartHost, "0", 400, cartHost, refusedStatus, 100),
-			"top":              `{"routes":[{"service":"` + cartHost + `","requests":500,"errors":100}]}`,
-		}
-		ts, err := readTallies(func(path string) ([]byte, error) {
-			path, _, _ = strings.Cut(path, "?")
-			return []byte(responses[path]), nil
-		}, &admin.TopResponse{}, envoy)
-		testutil.NoError(t, err)
-		return sample{{tallies: ts, length: DefaultVerifyTime}}
-	}
-	change := trafficChange{before: read(true, ""), after: read(false, "16")}
-	testutil.NoError(t, change.regression(true))
-}
 
 // A worker calls a Service for 15 seconds of every minute. No request fails. The
 // switch starts in each of the minute's 20 rounds, and the rollout takes 4 rounds.
@@ -39,12 +15,14 @@ func TestPeriodicClientIsNoRegression(t *testing.T) {
 	w := newTestWorkload(t, "a/ours", "a/ours", readyStatus)
 	restored := 0
 	for round := range 20 {
+		plan := newSwitchRun(t).Switch
 		r := &switchRun{
-			Switch:        newSwitchRun(t).Switch,
+			Switch:        plan,
+			traffic:       plan.newWatch(io.Discard),
 			SwitchOptions: SwitchOptions{Watch: DefaultVerifyTime, Log: io.Discard},
 			workload:      func(context.Context) (*waypointWorkload, error) { return w, nil },
 			status:        func(context.Context, bool) (*StatusReport, error) { return &StatusReport{}, nil },
-			sample: func(context.Context, bool) (sample, error) {
+			sample: func(context.Context, bool) (trafficdiff.Sample, error) {
 				queue := routeTraffic{service: "queue"}
 				if round%20 < 5 {
 					queue.ok = 60
@@ -62,6 +40,16 @@ func TestPeriodicClientIsNoRegression(t *testing.T) {
 	if restored > 0 {
 		t.Errorf("unchanged traffic was restored for %d of 20 starting times, want 0", restored)
 	}
+}
+
+// judgeTwice gives w two rounds with the same traffic, because only a regression that
+// repeats undoes a switch.
+func judgeTwice(w *trafficdiff.Watch, routes []routeTraffic) error {
+	round := trafficdiff.Round{Sample: newSample(routes), IsComplete: true}
+	if err := w.Judge(round); err != nil {
+		return err
+	}
+	return w.Judge(round)
 }
 
 // The pooled connections to cart return to whichever waypoint ztunnel chooses.
@@ -82,9 +70,9 @@ func TestClientsOfCanaryMayReconnectElsewhere(t *testing.T) {
 			shop := newShop(t, byHand, byHand, "namespace")
 			shop.mustRun("apply own cart 10")
 			sn := (&scenario{t: t, objects: shop.live}).snapshot("shop")
-			r := sn.PlanSwitch(waypoint, "a/next", false).newRun(sn.kubectl, SwitchOptions{})
-			r.before, r.after = newSample(c.before), newSample(c.after)
-			if err := r.regression(true); (err != nil) != c.isUndone {
+			r := sn.PlanSwitch(waypoint, "a/next", false).newRun(sn.kubectl, SwitchOptions{Log: io.Discard})
+			r.traffic.Before = newSample(c.before)
+			if err := judgeTwice(r.traffic, c.after); (err != nil) != c.isUndone {
 				t.Errorf("%s, at %s: got %v, want undone = %v", c.name, waypoint, err, c.isUndone)
 			}
 		}
@@ -107,10 +95,9 @@ func TestStoppedTrafficIsUndoneIfClientsMustReturn(t *testing.T) {
 		shop.write(byHand, "label Service shop/cart %s=%s", canaryLabel, c.canary)
 		shop.write(byHand, "annotate Service shop/cart %s=%s", canaryWeightAnnotation, c.weight)
 		sn := (&scenario{t: t, objects: shop.sync().live, version: "1.31.0"}).snapshot("shop")
-		r := sn.PlanSwitch(c.switched, "a/next", false).newRun(sn.kubectl, SwitchOptions{})
-		r.before = newSample([]routeTraffic{{service: "cart", client: "shop/web", ok: 300}})
-		r.after = newSample(nil)
-		if err := r.regression(true); (err != nil) != c.isUndone {
+		r := sn.PlanSwitch(c.switched, "a/next", false).newRun(sn.kubectl, SwitchOptions{Log: io.Discard})
+		r.traffic.Before = newSample([]routeTraffic{{service: "cart", client: "shop/web", ok: 300}})
+		if err := judgeTwice(r.traffic, nil); (err != nil) != c.isUndone {
 			t.Errorf("%s%% to %s, at %s: got %v, want undone = %v", c.weight, c.canary, c.switched, err, c.isUndone)
 		}
 	}

@@ -12,17 +12,20 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/cli/trafficdiff"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
 func newSwitchRun(t *testing.T) *switchRun {
-	return &switchRun{
+	r := &switchRun{
 		Switch:        annotatedWaypoint(t, "", "a/envoy").PlanSwitch("waypoint", "a/ours", true),
 		SwitchOptions: SwitchOptions{Watch: DefaultVerifyTime, Log: io.Discard},
 		oldStatus:     &StatusReport{},
-		trafficChange: trafficChange{before: newSample([]routeTraffic{{service: "cart", ok: 100}})},
 	}
+	r.traffic = r.newWatch(r.Log)
+	r.traffic.Before = newSample([]routeTraffic{{service: "cart", ok: 100}})
+	return r
 }
 
 func TestSwitchChecksPods(t *testing.T) {
@@ -109,7 +112,7 @@ func TestSwitchWatchesUntilOldPodsHaveStopped(t *testing.T) {
 				}
 				return w, nil
 			}
-			r.sample = func(context.Context, bool) (sample, error) {
+			r.sample = func(context.Context, bool) (trafficdiff.Sample, error) {
 				time.Sleep(r.Watch)
 				if c.podStatus != "" {
 					return newSample(c.after), errors.New("down")
@@ -165,7 +168,7 @@ func TestSwitchNoticesCrashedPod(t *testing.T) {
 				}
 				return w, nil
 			}
-			r.sample = func(context.Context, bool) (sample, error) {
+			r.sample = func(context.Context, bool) (trafficdiff.Sample, error) {
 				crashed = true
 				return newSample([]routeTraffic{{service: "cart", ok: 100}}), nil
 			}
@@ -182,7 +185,7 @@ func TestSwitchKeepsImageAfterOneBurst(t *testing.T) {
 		return newTestWorkload(t, "a/ours", "a/ours", readyStatus), nil
 	}
 	failed := uint64(50)
-	r.sample = func(context.Context, bool) (sample, error) {
+	r.sample = func(context.Context, bool) (trafficdiff.Sample, error) {
 		s := newSample([]routeTraffic{{service: "cart", ok: 100 - failed, failed: failed, cause: failures.EndpointDown}})
 		failed = 0
 		return s, nil
@@ -199,10 +202,11 @@ func TestRevertOnlyReportsOnTraffic(t *testing.T) {
 	} {
 		r := newSwitchRun(t)
 		r.toEnvoy = true
+		r.traffic.IsRevert = true
 		r.workload = func(context.Context) (*waypointWorkload, error) {
 			return newTestWorkload(t, "a/ours", "a/ours", readyStatus), nil
 		}
-		r.sample = func(context.Context, bool) (sample, error) { return newSample(after), nil }
+		r.sample = func(context.Context, bool) (trafficdiff.Sample, error) { return newSample(after), nil }
 		_, doubts, err := r.watchTraffic(t.Context())
 		if err != nil || !strings.Contains(fmt.Sprint(doubts), want) {
 			t.Errorf("got doubts %q and error %v, want the doubt %q", doubts, err, want)
@@ -239,19 +243,19 @@ func TestRevertStaysOnceItsPodsAreReady(t *testing.T) {
 }
 
 func TestUnreadBaselineLeavesSwitchUnverified(t *testing.T) {
-	for beforeErr, want := range map[error]string{nil: "verified", errNoPermission: "not verified"} {
+	for unread, want := range map[string]string{"": "verified", "forbidden": "not verified"} {
 		r := newSwitchRun(t)
-		r.beforeErr = beforeErr
+		r.traffic.BeforeUnread = unread
 		r.workload = func(context.Context) (*waypointWorkload, error) {
 			return newTestWorkload(t, "a/ours", "a/ours", readyStatus), nil
 		}
-		r.sample = func(context.Context, bool) (sample, error) {
+		r.sample = func(context.Context, bool) (trafficdiff.Sample, error) {
 			return newSample([]routeTraffic{{service: "cart", ok: 100}}), nil
 		}
 		_, doubts, err := r.watchTraffic(t.Context())
 		testutil.NoError(t, err)
 		if got := (&Verification{Doubts: doubts}).Verdict(); got != want {
-			t.Errorf("with the error %v, the switch is %s, want %s", beforeErr, got, want)
+			t.Errorf("with the error %q, the switch is %s, want %s", unread, got, want)
 		}
 	}
 }
@@ -277,6 +281,35 @@ func TestSwitchIgnoresEarlierCrashes(t *testing.T) {
 		}
 		if err := r.findCrash(&r.old); (err != nil) != c.isBlamed {
 			t.Errorf("%+v: got the error %v", c, err)
+		}
+	}
+}
+
+func TestFiltersThatCanDeny(t *testing.T) {
+	for name, want := range map[string]bool{
+		"jwt_authn": true, "ext_authz": true, "lua": true, "wasm": true, "rbac": false, "cors": false, "fault": false,
+	} {
+		if got := denyingFilterPattern().MatchString("envoy.extensions.filters.http." + name + ".v3.Config"); got != want {
+			t.Errorf("filter %s: can deny = %t, want %t", name, got, want)
+		}
+	}
+}
+
+func TestDeploymentUsesImage(t *testing.T) {
+	for _, c := range []struct {
+		actual, annotated string
+		want              bool
+	}{
+		{"mirror.example/proxy:2@sha256:0", "example.com/proxy:2", true},
+		{"example.com/proxy:1", "example.com/proxy:2", false},
+		{"other.example/proxy:2", "other.example/proxy:2", false},
+	} {
+		var d deployment
+		text := fmt.Sprintf(`{"spec": {"template": {"metadata": {"annotations": {%q: %q}},
+			"spec": {"containers": [{"name": "istio-proxy", "image": %q}]}}}}`, proxyImageAnnotation, c.annotated, c.actual)
+		testutil.NoError(t, json.Unmarshal([]byte(text), &d))
+		if got := d.usesImage("example.com/proxy:2"); got != c.want {
+			t.Errorf("image %s, annotated with %s: usesImage() = %t, want %t", c.actual, c.annotated, got, c.want)
 		}
 	}
 }

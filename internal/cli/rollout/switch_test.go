@@ -14,6 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/cli/trafficdiff"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
@@ -183,6 +184,7 @@ func (c *switchScenario) run(t *testing.T) (result, image string) {
 		SwitchOptions: SwitchOptions{Watch: DefaultVerifyTime, Force: c.force, Log: io.Discard},
 		kubectl:       kubectl.DefaultCommand,
 	}
+	r.traffic = r.newWatch(r.Log)
 	if c.noWatch {
 		r.Watch = 0
 	}
@@ -219,7 +221,7 @@ func (c *switchScenario) run(t *testing.T) (result, image string) {
 		}
 		return report, nil
 	}
-	r.sample = func(ctx context.Context, envoy bool) (sample, error) {
+	r.sample = func(ctx context.Context, envoy bool) (trafficdiff.Sample, error) {
 		if err := sleep(ctx, r.Watch); err != nil {
 			return nil, err
 		}

@@ -11,113 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/trafficdiff"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
-	"github.com/gowaypoint/gowaypoint/waypoint/admin"
-	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
-
-// routeTraffic is the traffic of one route during a sample. earlier is the
-// number of its failures before the sample, and age that of the latest failure.
-type routeTraffic struct {
-	service                     string
-	ok, denied, failed, earlier uint64
-	cause                       failures.Cause
-	age                         time.Duration
-	reason                      string
-	open                        int
-	client                      string
-	grpc, envoy                 bool
-	status401                   bool // for the denied requests, which RBAC does not count then
-}
-
-// tallies returns r as a proxy with Istio's metrics counts it.
-func (r *routeTraffic) tallies() tallies {
-	denied := float64(r.denied)
-	t := &tally{
-		clients:   count{float64(r.ok + r.denied + r.failed), float64(r.denied + r.failed), denied},
-		complete:  true,
-		endpoints: count{total: float64(r.ok)},
-		denied:    denied,
-		open:      float64(r.open),
-	}
-	if r.cause >= failures.PortClosed && r.cause <= failures.EndpointError {
-		t.endpoints.add(count{total: 1, bad: 1}, float64(r.failed))
-	}
-	if r.status401 {
-		t.status401 = denied
-		t.denied = 0
-	}
-	if r.grpc && r.envoy {
-		t.clients.add(count{bad: 1, denied: 1}, -denied)
-		t.ambiguous.total = denied
-	} else if r.envoy {
-		t.ambiguous.total = float64(r.ok)
-	}
-	if r.grpc {
-		t.grpc = t.clients
-		t.grpc.add(t.ambiguous, -1)
-	}
-	id := flowID{host: r.service + ".shop.svc.cluster.local"}
-	if r.cause == failures.NoRoute {
-		id = flowID{kind: toOthers}
-	}
-	ts := tallies{id: t, {kind: atPolicies}: {endpoints: count{t.endpoints.total + t.denied, t.denied, t.denied}}}
-	if r.client != "" {
-		ts[id.from(r.client)] = &tally{
-			clients:   t.clients,
-			complete:  true,
-			grpc:      t.grpc,
-			ambiguous: t.ambiguous,
-			status401: t.status401,
-		}
-	}
-	return ts
-}
-
-// withoutIstioMetrics returns s as an Envoy without Istio's metrics counts it.
-func withoutIstioMetrics(s sample) sample {
-	strip := func(full tallies) tallies {
-		ts := tallies{}
-		for id, t := range full {
-			if id.client == "" {
-				ts[id] = &tally{endpoints: t.endpoints, open: t.open}
-			}
-		}
-		return ts
-	}
-	for i := range s {
-		s[i] = interval{tallies: strip(s[i].tallies), earlier: strip(s[i].earlier), length: s[i].length}
-	}
-	return s
-}
-
-func newSample(routes []routeTraffic) sample {
-	in := interval{tallies: tallies{}, length: DefaultVerifyTime}
-	for _, r := range routes {
-		host := r.service + ".shop.svc.cluster.local"
-		in.tallies.add(r.tallies(), 1)
-		in.last.RouteCounts = append(in.last.RouteCounts, metrics.RouteCounts{
-			RouteKey: metrics.RouteKey{Service: host},
-			Requests: r.ok + r.denied + r.failed,
-			Errors:   r.failed,
-			Denied:   r.denied,
-		})
-		for top, n := range map[*admin.TopResponse]uint64{&in.first: r.earlier, &in.last: r.earlier + r.failed} {
-			if n > 0 {
-				// As in the proxy, different Services and routes share an ID.
-				top.FailureCounts = append(top.FailureCounts, diagnosis.FailureCount{
-					LogEntry:       diagnosis.LogEntry{Service: host, Cause: r.cause, Reason: r.reason},
-					FailureGroupID: "1",
-					Count:          n,
-					LastFailureAt:  top.TakenAt.Add(-r.age),
-				})
-			}
-		}
-	}
-	return sample{in}
-}
 
 func TestJudgeMove(t *testing.T) {
 	const denied, unreachable = failures.EndpointDenied, failures.EndpointUnreachable
@@ -288,7 +185,7 @@ func TestBaselineOfFailingWaypoint(t *testing.T) {
 		k, _ := (&fakeCluster{top: traffic("#0", "#0", cause)}).kubectl(t)
 		m := movedTraffic{from: []waypointRef{{"shop", "waypoint"}}}
 		m.sampleBefore(t.Context(), k, 1, io.Discard)
-		if got := len(m.before.faults(hasWaypointCause)); got != want {
+		if got := len(m.before.Faults(trafficdiff.HasWaypointCause)); got != want {
 			t.Errorf("with %s: the baseline has %d faults, want %d", cause, got, want)
 		}
 	}

@@ -1,8 +1,7 @@
-package rollout
+package trafficdiff
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -11,8 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
@@ -43,8 +42,8 @@ func poisson(random *rand.Rand, mean float64) (n uint64) {
 }
 
 // sample returns the traffic of a round, or with round -1, of the hour before.
-func (g generatedTraffic) sample(random *rand.Rand, round int, switched bool) sample {
-	seconds := DefaultVerifyTime.Seconds()
+func (g generatedTraffic) sample(random *rand.Rand, round int, switched bool) Sample {
+	seconds := roundLength.Seconds()
 	if round < 0 {
 		seconds = 3600
 		g.noise = 0
@@ -121,8 +120,6 @@ func TestVerdictOnGeneratedTraffic(t *testing.T) {
 		runs = 2
 	}
 	random := rand.New(rand.NewPCG(1, 2))
-	plan := newSwitchRun(t).Switch
-	w := newTestWorkload(t, "a/ours", "a/ours", readyStatus)
 	type verdicts struct{ runs, restored, doubted int }
 	totals := map[string]verdicts{}
 	run := func(g generatedTraffic, groups ...string) (v verdicts) {
@@ -130,24 +127,21 @@ func TestVerdictOnGeneratedTraffic(t *testing.T) {
 			switched := false
 			round := random.IntN(20)
 			history := g.sample(random, -1, false)[0].tallies
-			r := &switchRun{
-				Switch:        plan,
-				SwitchOptions: SwitchOptions{Watch: DefaultVerifyTime, Log: io.Discard},
-				workload:      func(context.Context) (*waypointWorkload, error) { return w, nil },
-				status:        func(context.Context, bool) (*StatusReport, error) { return &StatusReport{}, nil },
-				sample: func(context.Context, bool) (sample, error) {
-					s := g.sample(random, round, switched)
-					s[0].earlier = history
-					history = nil
-					round++
-					return s, nil
-				},
+			next := func() Round {
+				s := g.sample(random, round, switched)
+				s[0].earlier = history
+				history = nil
+				round++
+				return Round{Sample: s, IsComplete: switched}
 			}
-			testutil.NoError(t, r.readOldState(t.Context()))
+
+			w := &Watch{Log: io.Discard}
+			w.SampleBefore(next)
 			switched = true
-			if _, doubts, err := r.watchTraffic(t.Context()); err != nil {
+			summary, err := w.Run(time.Minute, func() (Round, error) { return next(), nil })
+			if err != nil {
 				v.restored++
-			} else if len(doubts) > 0 {
+			} else if len(summary.Doubts) > 0 {
 				v.doubted++
 			}
 		}

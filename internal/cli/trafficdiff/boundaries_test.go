@@ -1,7 +1,6 @@
-package rollout
+package trafficdiff
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -50,7 +49,7 @@ func TestIstioMetricsByHostAndStatus(t *testing.T) {
 
 func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
 	requests := func(total, bad float64) tally { return tally{clients: count{total, bad, 0}, complete: true} }
-	round := func(t tally) sample { return sample{{tallies: tallies{{host: "cart"}: &t}, length: 10 * time.Second}} }
+	round := func(t tally) Sample { return Sample{{tallies: tallies{{host: "cart"}: &t}, Length: 10 * time.Second}} }
 	for _, c := range []struct {
 		name          string
 		before, after tally
@@ -63,7 +62,7 @@ func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
 		{"2% fail without a baseline", requests(0, 0), requests(100, 2), false, "2.0% of 100 unsuccessful after"},
 		{"no traffic", tally{}, tally{}, false, "no request or connection was seen in 10s"},
 	} {
-		change := trafficChange{before: round(c.before), after: round(c.after)}
+		change := Watch{Before: round(c.before), after: round(c.after)}
 		passed, doubts, _ := change.summarize()
 		if (len(passed) > 0) != c.passes || len(passed)+len(doubts) != 1 ||
 			!strings.Contains(fmt.Sprint(passed, doubts), c.want) {
@@ -73,11 +72,11 @@ func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
 }
 
 func TestRareServiceDoesNotDecideTheVerdict(t *testing.T) {
-	round := sample{{length: time.Second, tallies: tallies{
+	round := Sample{{Length: time.Second, tallies: tallies{
 		{host: "busy"}: {clients: count{total: 1000}, complete: true},
 		{host: "rare"}: {clients: count{total: 1}, complete: true},
 	}}}
-	change := trafficChange{before: round, after: round}
+	change := Watch{Before: round, after: round}
 	if passed, doubts, _ := change.summarize(); len(passed) != 2 || len(doubts) != 0 {
 		t.Errorf("passed %q and doubted %q, want both to pass", passed, doubts)
 	}
@@ -99,39 +98,20 @@ func TestRecentFailureHasTheSameServiceAndCause(t *testing.T) {
 		age     time.Duration
 		want    bool
 	}{
-		{"cart", failures.Overload, recentTime, true},
-		{"cart", failures.Overload, recentTime + 1, false},
+		{"cart", failures.Overload, RecentTime, true},
+		{"cart", failures.Overload, RecentTime + 1, false},
 		{"cart", failures.BadRequest, 0, false},
 		{"web", failures.Overload, 0, false},
 	} {
 		earlier := diagnosis.FailureCount{LastFailureAt: now.Add(-c.age)}
 		earlier.Service = c.service
 		earlier.Cause = c.cause
-		s := sample{{last: admin.TopResponse{TakenAt: now, FailureCounts: []diagnosis.FailureCount{earlier}}}}
+		s := Sample{{Last: admin.TopResponse{TakenAt: now, FailureCounts: []diagnosis.FailureCount{earlier}}}}
 		var f diagnosis.FailureCount
 		f.Service = "cart"
 		f.Cause = failures.Overload
 		if got := s.hasRecent(&f); got != c.want {
 			t.Errorf("after %s for %s %v ago: hasRecent() = %t, want %t", c.cause, c.service, c.age, got, c.want)
-		}
-	}
-}
-
-func TestDeploymentUsesImage(t *testing.T) {
-	for _, c := range []struct {
-		actual, annotated string
-		want              bool
-	}{
-		{"mirror.example/proxy:2@sha256:0", "example.com/proxy:2", true},
-		{"example.com/proxy:1", "example.com/proxy:2", false},
-		{"other.example/proxy:2", "other.example/proxy:2", false},
-	} {
-		var d deployment
-		text := fmt.Sprintf(`{"spec": {"template": {"metadata": {"annotations": {%q: %q}},
-			"spec": {"containers": [{"name": "istio-proxy", "image": %q}]}}}}`, proxyImageAnnotation, c.annotated, c.actual)
-		testutil.NoError(t, json.Unmarshal([]byte(text), &d))
-		if got := d.usesImage("example.com/proxy:2"); got != c.want {
-			t.Errorf("image %s, annotated with %s: usesImage() = %t, want %t", c.actual, c.annotated, got, c.want)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package rollout
+package trafficdiff
 
 import "math"
 
@@ -13,7 +13,7 @@ import "math"
 // healthy flows have no failure.
 
 // These are the levels of evidence below the one that undoes a switch, which is
-// [trafficComparison.threshold]. The more harm a false alarm does, the higher the level.
+// [comparison.threshold]. The more harm a false alarm does, the higher the level.
 const (
 	// weakEvidence, a ratio of 7 to 1, only chooses between two measures of a share.
 	weakEvidence = 2

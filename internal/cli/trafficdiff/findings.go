@@ -1,4 +1,4 @@
-package rollout
+package trafficdiff
 
 import (
 	"cmp"
@@ -18,7 +18,7 @@ import (
 // This file has the rule by which a switch is kept or undone: no client's share of
 // unsuccessful requests may clearly rise, the steady traffic must not stop
 // altogether unless a canary lets it use another waypoint, and no request may fail for
-// a reason that only gowaypoint has. liftable_denials.go adds a rule for some denials.
+// a reason that only gowaypoint has. The caller may add a rule with [Round.Veto].
 
 const (
 	// maxRounds and maxSeconds limit how far a watch is extended to gain evidence.
@@ -42,7 +42,7 @@ type period struct {
 }
 
 // extend returns s with next as another round.
-func (s sample) extend(next sample) sample {
+func (s Sample) extend(next Sample) Sample {
 	for i := 0; len(s) > 0 && i < len(next); i++ {
 		next[i].round = s[len(s)-1].round + 1
 	}
@@ -50,7 +50,7 @@ func (s sample) extend(next sample) sample {
 }
 
 // without returns a copy of s that has watched no traffic to the hosts that match.
-func (s sample) without(match func(host string) bool) sample {
+func (s Sample) without(match func(host string) bool) Sample {
 	s = slices.Clone(s)
 	for i := range s {
 		s[i].tallies = maps.Clone(s[i].tallies)
@@ -59,7 +59,11 @@ func (s sample) without(match func(host string) bool) sample {
 	return s
 }
 
-func (s sample) sum() period {
+// HasSuccess reports whether the replicas that a [Meter] has sampled in s have ever served a
+// request or a connection.
+func (s Sample) HasSuccess() bool { return s.sum().all.served() > 0 }
+
+func (s Sample) sum() period {
 	p := period{all: tallies{}, recent: tallies{}, watched: tallies{}, last: tallies{}}
 	lengths := map[int]time.Duration{}
 	served := map[int]bool{}
@@ -76,7 +80,7 @@ func (s sample) sum() period {
 		if in.tallies.served() > 0 {
 			served[in.round] = true
 		}
-		lengths[in.round] = max(lengths[in.round], in.length)
+		lengths[in.round] = max(lengths[in.round], in.Length)
 		p.rounds = float64(in.round + 1)
 	}
 	for _, length := range lengths {
@@ -101,7 +105,7 @@ func (p *period) mayGrow() bool { return p.rounds < maxRounds && p.seconds < max
 // contradictsTotals reports whether s needs another round, because requests fail at
 // another rate than the totals say, or because their denials have not recurred. Only
 // time tells rare denials from those that have ended.
-func (s sample) contradictsTotals() bool {
+func (s Sample) contradictsTotals() bool {
 	p := s.sum()
 	for id, t := range p.watched {
 		all, recent := p.all[id], p.recent[id]
@@ -124,32 +128,27 @@ func (s sample) contradictsTotals() bool {
 	return false
 }
 
-// A trafficChange is the traffic of a waypoint's old pods before a switch, and
-// that of its new pods.
-type trafficChange struct {
-	before, after sample
-	// filtersDeny is true if the old pods may deny requests other than by RBAC.
-	filtersDeny bool
-	// awaitsDenials is true if the watch must last for sparseRounds.
-	awaitsDenials bool
-	// isShared reports whether another waypoint also serves a host, as during a canary.
-	// Its clients may reconnect there when the old pods stop. It may be nil.
-	isShared func(host string) bool
-}
-
 // A finding is the result of the rule for one flow.
 type finding struct {
 	flow   flowID // the zero value if the finding is about all traffic
 	text   string
-	result CheckResult // Warning for a doubt; can be noResult
+	result result
 	// mayAllow is true if the doubt is that denied requests are now allowed.
 	mayAllow bool
 	// pending is true if another round may change the result.
 	pending bool
 }
 
-// noResult is for something that was not checked, but gives no reason for doubt.
-const noResult CheckResult = ""
+// A result says what a finding means for a switch.
+type result string
+
+const (
+	// noResult is for something that was not checked, but gives no reason for doubt.
+	noResult     result = ""
+	resultPassed result = "passed"
+	resultDoubt  result = "doubt"
+	resultFailed result = "failed"
+)
 
 // doubtDenials records why the flow seems to have lost its denials.
 func (f *finding) doubtDenials(format string, args ...any) {
@@ -157,8 +156,8 @@ func (f *finding) doubtDenials(format string, args ...any) {
 	f.mayAllow = true
 }
 
-// A trafficComparison holds what the findings of all flows share.
-type trafficComparison struct {
+// A comparison holds what the findings of all flows share.
+type comparison struct {
 	before, after period
 	complete      bool
 	threshold     float64 // the evidence that undoes a switch; see clearOdds
@@ -168,11 +167,11 @@ type trafficComparison struct {
 
 // findings applies the rule to each client of each Service. complete is false
 // while old pods still have a part of the traffic.
-func (t *trafficChange) findings(complete bool) (all []finding) {
-	c := trafficComparison{before: t.before.sum(), after: t.after.sum(), complete: complete}
+func (w *Watch) findings(complete bool) (all []finding) {
+	c := comparison{before: w.Before.sum(), after: w.after.sum(), complete: complete}
 	c.staying = c.before
-	if t.isShared != nil {
-		c.staying = t.before.without(t.isShared).sum()
+	if w.IsShared != nil {
+		c.staying = w.Before.without(w.IsShared).sum()
 	}
 	both := tallies{}.add(c.before.all, 1).add(c.after.all, 1)
 	maps.DeleteFunc(both, func(_ flowID, t *tally) bool { return t.clients.total+t.endpoints.total+t.open == 0 })
@@ -207,8 +206,8 @@ func (t *trafficChange) findings(complete bool) (all []finding) {
 	// An Envoy that has had no request has no series either.
 	if isNeeded[httpPolicies] && c.before.all.served() > 0 && c.after.all.served() > 0 {
 		f := finding{text: "single clients and responses with 4xx, because Envoy lacks the metric istio_requests_total"}
-		if t.filtersDeny { // Istio turns off the counters of such filters
-			f.result = Warning
+		if w.FiltersDeny { // Istio turns off the counters of such filters
+			f.result = resultDoubt
 			f.text = "requests that JWT validation or an extension denied may now be allowed: Envoy lacks the metric istio_requests_total, which counts them"
 		}
 		all = append(all, f)
@@ -217,13 +216,13 @@ func (t *trafficChange) findings(complete bool) (all []finding) {
 }
 
 // isComplete reports whether both proxies show what the clients of a flow received.
-func (c *trafficComparison) isComplete(id flowID) bool {
+func (c *comparison) isComplete(id flowID) bool {
 	lacks := func(t *tally) bool { return t != nil && !t.complete }
 	return !lacks(c.before.all[id]) && !lacks(c.after.all[id]) && id.kind != atPolicies
 }
 
 // flow returns the requests of a flow that both proxies can count.
-func (c *trafficComparison) flow(id flowID) *flow {
+func (c *comparison) flow(id flowID) *flow {
 	read := func(ts, other tallies) count {
 		if !c.isComplete(id) {
 			return ts.get(id).endpoints
@@ -242,7 +241,7 @@ func (c *trafficComparison) flow(id flowID) *flow {
 
 // judgeService returns the findings for the clients of a Service and for their sum,
 // which shows failures that are spread over many small clients.
-func (c *trafficComparison) judgeService(id flowID, clients []flowID) (all []finding) {
+func (c *comparison) judgeService(id flowID, clients []flowID) (all []finding) {
 	sum := c.flow(id)
 	var before, after, usualFailures float64
 	for _, client := range clients {
@@ -258,14 +257,16 @@ func (c *trafficComparison) judgeService(id flowID, clients []flowID) (all []fin
 	}
 	sum.mix = usualFailures / max(sum.after.all.total, 1)
 	total := c.judge(sum)
-	doubted := slices.ContainsFunc(all, func(f finding) bool { return f.result == Warning || f.result == Failed })
+	doubted := slices.ContainsFunc(all, func(f finding) bool {
+		return f.result == resultDoubt || f.result == resultFailed
+	})
 	switch {
-	case len(clients) == 0, total.result == Failed, before < sum.before.all.total, after < sum.after.all.total:
+	case len(clients) == 0, total.result == resultFailed, before < sum.before.all.total, after < sum.after.all.total:
 	case doubted, sum.after.all.total == 0 && total.result == noResult:
 		return all
 	case sum.after.all.total > 0:
 		// The sum has changed at most because some clients call more than before.
-		total.result = Passed
+		total.result = resultPassed
 		total.pending = false
 		total.text = fmt.Sprintf("%s: %s unsuccessful before, %s after", id, sum.before.usual(), sum.after.all)
 	}
@@ -274,11 +275,11 @@ func (c *trafficComparison) judgeService(id flowID, clients []flowID) (all []fin
 
 // withUnseenDenials returns out and, if it has passed, a finding for any denials that
 // it does not cover.
-func (c *trafficComparison) withUnseenDenials(out finding) []finding {
+func (c *comparison) withUnseenDenials(out finding) []finding {
 	f, was, is := c.flow(out.flow), c.before.all.get(out.flow), c.after.all.get(out.flow)
 	var unseen finding
 	switch {
-	case out.result != Passed:
+	case out.result != resultPassed:
 		return []finding{out}
 	case f.before.all.denied > 0 && f.after.all.denied == 0, c.isComplete(f.id) && was.statusMissingIn(is) != 0:
 		unseen.text = f.id.String() + ": its earlier denials did not recur shortly before or after the switch"
@@ -292,14 +293,14 @@ func (c *trafficComparison) withUnseenDenials(out finding) []finding {
 
 // mayHideGRPCDenials reports whether a flow has successful HTTP requests and
 // gRPC calls, and none of the denied calls that Envoy would count among the former.
-func (c *trafficComparison) mayHideGRPCDenials(id flowID) bool {
+func (c *comparison) mayHideGRPCDenials(id flowID) bool {
 	was, is := c.before.all.get(id), c.after.all.get(id)
 	return was.ambiguous.total > 0 && is.grpc.denied == 0 && is.grpc.good() > 0 && is.clients.good() > is.grpc.good()
 }
 
 // lostGRPCDenials reports whether such a flow seems to have had denied calls: its share
 // of successful calls has risen, or Envoy's policies denied more than the flows show.
-func (c *trafficComparison) lostGRPCDenials(id flowID) bool {
+func (c *comparison) lostGRPCDenials(id flowID) bool {
 	if !c.mayHideGRPCDenials(id) {
 		return false
 	}
@@ -310,13 +311,13 @@ func (c *trafficComparison) lostGRPCDenials(id flowID) bool {
 }
 
 // fell reports whether a count is clearly lower after the switch, for its time.
-func (c *trafficComparison) fell(before, after float64) bool {
+func (c *comparison) fell(before, after float64) bool {
 	return c.complete && after*c.before.seconds < before*c.after.seconds &&
 		rateEvidence(before, after, c.before.seconds, c.after.seconds) > c.threshold
 }
 
-func (c *trafficComparison) judge(f *flow) finding {
-	out := finding{flow: f.id, result: Warning, pending: true}
+func (c *comparison) judge(f *flow) finding {
+	out := finding{flow: f.id, result: resultDoubt, pending: true}
 	// Requests can fail where f does not count them: without a route, or in
 	// gowaypoint itself if Envoy's counters have no counterpart for that.
 	other := c.flow(flowID{kind: toOthers, client: f.id.client})
@@ -335,19 +336,19 @@ func (c *trafficComparison) judge(f *flow) finding {
 	isQuiet := f.after.all.bad == 0 && f.after.all.total < enoughRequests
 	hasOnlyStreams := wasOpen > 0 && isOpen > 0 && isQuiet && missing < f.expected.total/2+1
 	switch {
-	case out.result == Failed:
+	case out.result == resultFailed:
 	case c.fell(f.before.watched.total, f.after.watched.total) && diverted >= missing/2:
-		out = finding{flow: f.id, result: Failed, pending: out.pending}
+		out = finding{flow: f.id, result: resultFailed, pending: out.pending}
 		out.text = fmt.Sprintf("%s: %s unsuccessful before, but %.0f failed in the waypoint after, and %.0f%% fewer reached its endpoints",
 			f.id, f.before.usual(), diverted, 100*missing/f.expected.total)
 	case uncounted > after.clients.total*minTolerance:
-		out = finding{flow: f.id, result: Warning}
+		out = finding{flow: f.id, result: resultDoubt}
 		out.text = fmt.Sprintf("%s: %s unsuccessful after; without Istio's metrics, Envoy does not show whether %.0f of them failed before",
 			f.id, after.clients, uncounted)
 		out.pending = missing > f.expected.total*targetLoss/2
-	case f.after.all.total > 0 && out.result == Warning:
+	case f.after.all.total > 0 && out.result == resultDoubt:
 	case hasOnlyStreams:
-		out = finding{flow: f.id, result: Passed}
+		out = finding{flow: f.id, result: resultPassed}
 		out.text = fmt.Sprintf("%s: %.0f open streams or connections before, %.0f after", f.id, wasOpen, isOpen)
 	case f.after.all.total > 0:
 	case f.before.watched.total > 1 || wasOpen > 0:
@@ -361,7 +362,7 @@ func (c *trafficComparison) judge(f *flow) finding {
 }
 
 // judgeVolume returns the findings about missing traffic.
-func (c *trafficComparison) judgeVolume(ids []flowID) (all []finding) {
+func (c *comparison) judgeVolume(ids []flowID) (all []finding) {
 	var requests, streams float64
 	hasRareClient := false
 	for _, id := range ids {
@@ -375,7 +376,7 @@ func (c *trafficComparison) judgeVolume(ids []flowID) (all []finding) {
 				part := finding{flow: id, text: fmt.Sprintf("%s: %.0f%% of its traffic has paused or stopped", id, 100*(1-left))}
 				part.pending = c.after.rounds < patientRounds
 				if isOpen > 2*wasOpen+minRequests {
-					part.result = Warning
+					part.result = resultDoubt
 					part.text += fmt.Sprintf(", and %.0f requests have not ended", isOpen)
 				}
 				all = append(all, part)
@@ -383,14 +384,14 @@ func (c *trafficComparison) judgeVolume(ids []flowID) (all []finding) {
 		}
 		hasRareClient = hasRareClient || (f.before.all.good() > 1 && f.expected.good() < someEvidence)
 	}
-	out := finding{result: Warning, pending: true}
+	out := finding{result: resultDoubt, pending: true}
 	switch served := c.staying.watched.served(); {
 	case c.staying.steady && c.after.watched.served() == 0 && c.fell(served, 0):
 		out.text = fmt.Sprintf("all traffic stopped: %.0f requests or connections in %.0fs before, but 0 succeeded in %.0fs after",
 			served, c.before.seconds, c.after.seconds)
 		// A rare client may yet show that the others have only paused.
 		if !hasRareClient || c.after.rounds > 2 {
-			out.result = Failed
+			out.result = resultFailed
 			out.pending = false
 		}
 	case requests >= minRequests || streams > 0:
@@ -409,11 +410,12 @@ func (c *trafficComparison) judgeVolume(ids []flowID) (all []finding) {
 
 // newFailure returns an error if a request has failed for a reason that only
 // gowaypoint has, and that the old pods did not have.
-func (t *trafficChange) newFailure() error {
-	for i := range t.after {
-		for _, f := range t.after[i].last.FailureCounts {
-			if failsOnlyInGowaypoint(&f) && !t.before.hasRecent(&f) && t.after.share(&f) > 0 {
-				return fmt.Errorf("requests fail with %s: %s\n%s", f.Cause, f.Reason, f.TroubleshootingHint)
+func (w *Watch) newFailure() error {
+	for i := range w.after {
+		for _, f := range w.after[i].Last.FailureCounts {
+			if failsOnlyInGowaypoint(&f) && !w.Before.hasRecent(&f) && w.after.Share(&f) > 0 {
+				text := fmt.Sprintf("requests fail with %s: %s\n%s", f.Cause, f.Reason, f.TroubleshootingHint)
+				return &RegressionError{text: text}
 			}
 		}
 	}
@@ -434,25 +436,25 @@ func failsOnlyInGowaypoint(f *diagnosis.FailureCount) bool {
 
 // hasRecent reports whether requests to f's Service had failed with f's cause
 // shortly before the end of s.
-func (s sample) hasRecent(f *diagnosis.FailureCount) bool {
-	return slices.ContainsFunc(s, func(in interval) bool {
-		return slices.ContainsFunc(in.last.FailureCounts, func(g diagnosis.FailureCount) bool {
-			return g.Service == f.Service && g.Cause == f.Cause && in.last.TakenAt.Sub(g.LastFailureAt) <= recentTime
+func (s Sample) hasRecent(f *diagnosis.FailureCount) bool {
+	return slices.ContainsFunc(s, func(in Interval) bool {
+		return slices.ContainsFunc(in.Last.FailureCounts, func(g diagnosis.FailureCount) bool {
+			return g.Service == f.Service && g.Cause == f.Cause && in.Last.TakenAt.Sub(g.LastFailureAt) <= RecentTime
 		})
 	})
 }
 
 // example describes a failure or a denial of a request of a flow during
 // s. It returns "" if there is none with a known cause.
-func (s sample) example(id flowID) string {
+func (s Sample) example(id flowID) string {
 	isFor := func(host string) bool { return id.kind == toService && id.host == host }
 	for i := range s {
-		for _, f := range s[i].last.FailureCounts {
-			if isFor(cmp.Or(f.Backend, f.Service)) && f.Cause != failures.Unknown && s.share(&f) > 0 {
+		for _, f := range s[i].Last.FailureCounts {
+			if isFor(cmp.Or(f.Backend, f.Service)) && f.Cause != failures.Unknown && s.Share(&f) > 0 {
 				return fmt.Sprintf(" (%s: %s)", f.Cause, f.Reason)
 			}
 		}
-		for _, d := range s[i].last.Denials {
+		for _, d := range s[i].Last.Denials {
 			p, _ := istioname.ParsePrincipal(d.Client)
 			source := p.Namespace + "/" + p.ServiceAccount
 			if id.kind == atPolicies {
@@ -467,21 +469,21 @@ func (s sample) example(id flowID) string {
 }
 
 // isPending reports whether another round may change a finding.
-func (t *trafficChange) isPending() bool {
-	after := t.after.sum()
-	all := t.findings(true)
-	isTooShort := t.awaitsDenials && after.rounds < sparseRounds
+func (w *Watch) isPending() bool {
+	after := w.after.sum()
+	all := w.findings(true)
+	isTooShort := after.rounds < float64(w.MinRounds)
 	mayChange := isTooShort || slices.ContainsFunc(all, func(f finding) bool { return f.pending })
 	return after.mayGrow() && mayChange &&
-		!slices.ContainsFunc(all, func(f finding) bool { return f.result == Failed }) // as in a revert
+		!slices.ContainsFunc(all, func(f finding) bool { return f.result == resultFailed }) // as in a revert
 }
 
 // summarize returns a line for each Service that passed, and for each flow that is
 // in doubt or was not checked.
-func (t *trafficChange) summarize() (passed, doubts, unchecked []string) {
-	for _, f := range t.findings(true) {
+func (w *Watch) summarize() (passed, doubts, unchecked []string) {
+	for _, f := range w.findings(true) {
 		switch f.result {
-		case Passed:
+		case resultPassed:
 			if f.flow.client == "" {
 				passed = append(passed, f.text)
 			}
@@ -489,7 +491,7 @@ func (t *trafficChange) summarize() (passed, doubts, unchecked []string) {
 			unchecked = append(unchecked, f.text)
 		default:
 			if !f.mayAllow { // a remaining denial does not explain that
-				f.text += t.after.example(f.flow)
+				f.text += w.after.example(f.flow)
 			}
 			doubts = append(doubts, f.text)
 		}

@@ -1,4 +1,4 @@
-package rollout
+package trafficdiff
 
 import (
 	"fmt"
@@ -9,7 +9,7 @@ import (
 // the fraction of those requests that are unsuccessful.
 //
 // A flow undoes a switch only if four things hold: its share has risen by more than
-// it normally varies, the G-test (switch_evidence.go) rules out chance, the failures
+// it normally varies, the G-test (evidence.go) rules out chance, the failures
 // began with the switch, and the successful requests have not merely paused.
 //
 // The G-test assumes that requests fail independently, but real failures come in bursts.
@@ -145,9 +145,9 @@ func (f *flow) hasPaused() bool {
 }
 
 // compareOutcomes judges a flow whose requests have reached the new pods.
-func (c *trafficComparison) compareOutcomes(f *flow) finding {
+func (c *comparison) compareOutcomes(f *flow) finding {
 	was, is := f.before.usual(), f.after.all
-	out := finding{flow: f.id, result: Warning, pending: true}
+	out := finding{flow: f.id, result: resultDoubt, pending: true}
 	out.text = fmt.Sprintf("%s: %s unsuccessful before, %s after", f.id, was, is)
 	if !c.complete {
 		// The first connections to a new pod are not typical. To be safe, take the
@@ -169,10 +169,10 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 		out.text = fmt.Sprintf("%s: nothing counted before, %s unsuccessful after", f.id, f.after.all)
 		out.pending = is.total < enoughRequests && isPatient
 		if !isWorse {
-			out.result = Passed
+			out.result = resultPassed
 		}
 	case isWorse && isClear && f.beganWithSwitch(is) && !f.hasPaused():
-		out.result = Failed
+		out.result = resultFailed
 		out.pending = false
 	case isWorse && evidence > someEvidence:
 		out.text += "; it is not clear whether the switch is the cause"
@@ -186,7 +186,7 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 	case f.hasNovelFailures(is):
 		out.text += fmt.Sprintf("; %.0f failed in a way that none did before", f.novelFailures(is).bad)
 	default:
-		out.result = Passed
+		out.result = resultPassed
 		needsMoreRequests := is.total < enoughRequests || f.novelFailures(is).bad > 0
 		out.pending = isWorse || c.mayHideLoss(was, is, rise) || (needsMoreRequests && isPatient)
 	}
@@ -196,7 +196,7 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 // mayHideLoss reports whether the share of a flow may have risen by targetLoss, although
 // the counts was and is show only the given rise. It returns false for a quiet flow,
 // because more rounds would not settle that.
-func (c *trafficComparison) mayHideLoss(was, is count, rise float64) bool {
+func (c *comparison) mayHideLoss(was, is count, rise float64) bool {
 	isBusy := is.total >= enoughRequests*c.after.rounds
 	if !isBusy || is.bad <= 0 {
 		return false

@@ -1,11 +1,10 @@
-package rollout
+package trafficdiff
 
 import (
 	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -170,15 +169,20 @@ func (ts tallies) add(more tallies, sign float64) tallies {
 	return ts
 }
 
-// sampleTallies is like [sampleReplica], but also fills in the tallies. counted
-// has the replica's counters at the end of its previous sample, and is updated.
-func sampleTallies(
-	ctx context.Context, get adminGetter, d time.Duration, envoy bool, counted tallies,
-) (sample, error) {
+// A Meter takes the successive samples of one replica for a [Watch]. It remembers the
+// replica's counters, so that it also sees the traffic between two samples. The zero
+// value is ready to use.
+type Meter struct {
+	counted tallies // at the end of the previous sample
+}
+
+// Sample watches the replica for the duration d. envoy is true if it runs Envoy.
+func (m *Meter) Sample(ctx context.Context, get AdminGetter, d time.Duration, envoy bool) (Sample, error) {
 	var first, last tallies
 	var start, end time.Time
-	s, err := sampleReplica(ctx, get, d, func(get adminGetter, top *admin.TopResponse) (err error) {
-		first, start = last, end
+	in, err := readInterval(ctx, d, func(top *admin.TopResponse) (err error) {
+		first = last
+		start = end
 		last, err = readTallies(get, top, envoy)
 		end = time.Now()
 		return err
@@ -186,18 +190,18 @@ func sampleTallies(
 	if err != nil {
 		return nil, err
 	}
-	s[0].tallies = tallies{}.add(last, 1).add(first, -1)
-	s[0].earlier = first.add(counted, -1)
-	s[0].length = end.Sub(start)
-	clear(counted)
-	maps.Copy(counted, last)
-	return s, nil
+
+	in.tallies = tallies{}.add(last, 1).add(first, -1)
+	in.earlier = first.add(m.counted, -1)
+	in.Length = end.Sub(start)
+	m.counted = last
+	return Sample{in}, nil
 }
 
 var rbacDeniedPattern = lazyregexp.New(`(?m)^(http\..*|tcp)\.rbac\.denied: (\d+)`)
 
 // readTallies returns the counters of a replica. For gowaypoint, it fills in top.
-func readTallies(get adminGetter, top *admin.TopResponse, envoy bool) (tallies, error) {
+func readTallies(get AdminGetter, top *admin.TopResponse, envoy bool) (tallies, error) {
 	ts := tallies{}
 	clusters, err := get("clusters?format=json")
 	if err == nil {
@@ -212,7 +216,7 @@ func readTallies(get adminGetter, top *admin.TopResponse, envoy bool) (tallies, 
 	}
 	ts.addIstioMetrics(string(metrics), envoy)
 	if !envoy {
-		err := readTop(get, top)
+		err := ReadTop(get, top)
 		ts.addTop(top)
 		return ts, err
 	}
