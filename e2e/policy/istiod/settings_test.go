@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"istio.io/istio/pilot/pkg/features"
-
 	"github.com/gowaypoint/gowaypoint/e2e/policy/istiod/builder"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
@@ -95,7 +93,6 @@ func startJWKSProxy() *httptest.Server {
 
 func TestMain(m *testing.M) {
 	server := startJWKSProxy()
-	features.BlockLoopbackInJWKSURIs = false // that proxy listens on loopback
 	// net/http reads it once, on first use.
 	if err := os.Setenv("HTTP_PROXY", server.URL); err != nil {
 		panic(err)

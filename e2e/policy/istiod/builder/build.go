@@ -68,7 +68,7 @@ func BuildAll(requests []*Request) ([]*Response, error) {
 // only if the request itself is invalid, for example if a MeshConfig cannot be
 // parsed.
 func Build(r *Request) (*Response, error) {
-	disableIstiodLogging()
+	configureIstiod()
 	// Keys that are not inline in a rule are fetched once. Retries for an
 	// unreachable host have practically no delay.
 	keys := model.NewJwksResolver(time.Hour, time.Hour, time.Hour, time.Millisecond)
@@ -244,7 +244,8 @@ func (s Service) toIstioService() *model.Service {
 
 // disableIstiodLogging disables istiod's logging. Otherwise, istiod would log
 // each of the thousands of policies that it translates only partially.
-var disableIstiodLogging = sync.OnceFunc(func() {
+var configureIstiod = sync.OnceFunc(func() {
+	features.BlockLoopbackInJWKSURIs = false // the tests serve their keys there
 	for _, scope := range log.Scopes() {
 		scope.SetOutputLevel(log.NoneLevel)
 	}
