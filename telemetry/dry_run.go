@@ -11,8 +11,7 @@ type DryRunDenial struct {
 	Unmatched []string `json:"unmatched,omitempty"`
 	// Reason explains the decision. It has values of the request only if IsSampled is true.
 	Reason string `json:"reason"`
-	// Version identifies the rules that decided, within this process. It is zero if an
-	// external service decided.
+	// Version identifies the rules that decided, within this process.
 	Version uint64 `json:"-"`
 	// IsSampled reports whether the request is within the rate at which would-be denials
 	// are explained and kept.

@@ -180,13 +180,14 @@ func parseProto[M proto.Message](t *testing.T, message M, text string) M {
 }
 
 // addCustomPolicy makes the provider on a loopback port decide about /admin/* of catalog.
-func (m *controlledMesh) addCustomPolicy(port int) {
+func (m *controlledMesh) addCustomPolicy(port int, annotations map[string]string) {
 	target := m.mesh.Target(m.mesh.Service("shop", "catalog"))
 	target.Providers = append(target.Providers, parseProto(m.t, &meshv1.MeshConfig_ExtensionProvider{},
 		`{"name": "opa", "envoyExtAuthzHttp": {"service": "opa.shop.svc.cluster.local", "port": 80}}`))
 	policy := istio.Policy{Namespace: "shop", Name: "ask-opa", Spec: parseProto(m.t, &securityv1.AuthorizationPolicy{},
 		`{"targetRefs": [{"kind": "Service", "name": "catalog"}], "action": "CUSTOM", "provider": {"name": "opa"},
 		"rules": [{"to": [{"operation": {"paths": ["/admin/*"]}}]}]}`)}
+	policy.Annotations = annotations
 	rules := testutil.Must(istio.Compile([]istio.Policy{policy}, *target))
 
 	resources := m.resources()
@@ -208,7 +209,7 @@ func TestUIShowsCustomPolicy(t *testing.T) {
 	}))
 	defer provider.Close()
 	m := startControlledMesh(t)
-	m.addCustomPolicy(provider.Listener.Addr().(*net.TCPAddr).Port)
+	m.addCustomPolicy(provider.Listener.Addr().(*net.TCPAddr).Port, nil)
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(m.adminURL+"/#open=catalog.shop.svc.cluster.local&policy-search=catalog"))
 	waitForText(ctx, t, "#services .policies", "ask-opa")
@@ -230,6 +231,25 @@ func TestUIShowsCustomPolicy(t *testing.T) {
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)
 	}
+}
+
+// TestDryRunCustomPolicyShowsAsRealDenial covers the dry run that istiod turns into a
+// DENY rule. Its requests must not look as if they were still allowed.
+func TestDryRunCustomPolicyShowsAsRealDenial(t *testing.T) {
+	provider := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	defer provider.Close()
+	m := startControlledMesh(t)
+	m.addCustomPolicy(provider.Listener.Addr().(*net.TCPAddr).Port, map[string]string{istio.DryRun: "true"})
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(m.adminURL+"/#tab=policies&policy-search=ask-opa"))
+	waitForText(ctx, t, "#policies", "shop/ask-opa")
+	if status := m.getFromCatalog("/admin/users"); status != http.StatusForbidden {
+		t.Fatalf("status = %d, want 403", status)
+	}
+
+	waitForVisibleText(ctx, t, "#denials", "/admin/users")
+	waitForValue(ctx, t, policyRowsScript, "shop/ask-opa | catalog.shop | denied | 1")
+	waitForScript(ctx, t, `document.querySelector("#would-deny-section").hidden`)
 }
 
 func TestUIShowsRejectedUpdateAndLostIstiod(t *testing.T) {

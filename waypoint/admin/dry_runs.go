@@ -21,9 +21,6 @@ func (s *Server) loadedDryRuns() tap.IsLoadedFunc {
 		return findDryRunVersions(s.dataSources.CompiledConfig())
 	})
 	return func(service string, version uint64) bool {
-		if version == 0 {
-			return true // an external service decided
-		}
 		for _, versions := range versionsByService()[service] {
 			if versions[version] {
 				return true

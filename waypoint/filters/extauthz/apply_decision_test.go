@@ -200,6 +200,9 @@ func TestDecisionIsRecorded(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s%s: recorded %q, want %q", c.response, c.config, got, c.want)
 		}
+		if denial := x.Record.Authz.DryRun; denial != nil {
+			t.Errorf("%s%s: recorded the would-be denial %+v, which no policy edit would remove", c.response, c.config, denial)
+		}
 	}
 }
 

@@ -22,9 +22,6 @@ const extAuthzStatPrefix = "istio_ext_authz_"
 // Call NewExtAuthzDecision once per policy and decision, and reuse the result.
 func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *DecisionTelemetry {
 	t := &DecisionTelemetry{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
-	if dryRun && !t.Allowed {
-		t.dryRunDenial = newDryRunDenial(&t.Verdict, 0)
-	}
 	if decisions == nil {
 		return t
 	}
@@ -38,8 +35,8 @@ func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics
 
 // RecordRequest reports the authorization outcome t for the request x. It
 // increments the decision metric, logs a denial, and stores the outcome in the
-// request's telemetry record. Of a dry run's outcomes, only a denial is stored,
-// and not as the verdict.
+// request's telemetry record. A dry-run outcome is not stored there, because
+// that record describes only enforced decisions and Istio's dry-run policies.
 func (d *DenialLogger) RecordRequest(x *filter.Exchange, t *DecisionTelemetry, reason string) {
 	if !t.Allowed {
 		reason = withHoldNotice(x, t, reason)
@@ -49,7 +46,6 @@ func (d *DenialLogger) RecordRequest(x *filter.Exchange, t *DecisionTelemetry, r
 		a := newHTTPRequestAttributes(x)
 		defer a.release()
 		d.logDenial(a, t, reason, nil)
-		d.markDryRunDenial(a, t, func() string { return reason })
 	}
 }
 
@@ -60,7 +56,6 @@ func (d *DenialLogger) RecordConn(c *filter.Conn, t *DecisionTelemetry, reason s
 		a := newConnQuery(c)
 		defer a.release()
 		d.logDenial(a, t, reason, nil)
-		d.markDryRunDenial(a, t, func() string { return reason })
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
@@ -85,9 +86,9 @@ func DryRunVersions(f any) map[uint64]bool {
 	return nil
 }
 
-// markDryRunDenial stores the decision t in the telemetry of a, if it is the first denial
-// by a dry run. It calls explain only for a request that is sampled.
-func (d *DenialLogger) markDryRunDenial(a *requestAttributes, t *DecisionTelemetry, explain func() string) {
+// markDryRunDenial stores t, a decision of the dry-run policies in set, in the telemetry
+// of a, if it is the first such denial. It explains only a request that is sampled.
+func (d *DenialLogger) markDryRunDenial(a *requestAttributes, t *DecisionTelemetry, set *authz.PolicySet) {
 	record := &a.conn.Authz
 	if a.exchange != nil {
 		record = &a.exchange.Record.Authz
@@ -103,7 +104,7 @@ func (d *DenialLogger) markDryRunDenial(a *requestAttributes, t *DecisionTelemet
 	}
 	denial := *t.dryRunDenial
 	denial.IsSampled = true
-	denial.Reason = cmp.Or(explain(), denial.Reason)
+	denial.Reason = cmp.Or(d.explainDryRun(set, a), denial.Reason)
 	record.DryRun = &denial
 }
 
