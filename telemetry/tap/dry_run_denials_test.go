@@ -3,6 +3,7 @@ package tap_test
 import (
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"unicode/utf8"
 
@@ -38,6 +39,49 @@ func TestDryRunDenialsAccountForEachRequest(t *testing.T) {
 	list, omitted = denials.List(tap.Filter{}, onlyVersion(2))
 	if len(list) != 1 || omitted != 0 || list[0].Undercounted {
 		t.Errorf("after an edit, got %d requests and %d omitted, want 1 that is exact and 0", len(list), omitted)
+	}
+}
+
+func TestReplacedRulesLeaveRoomForCurrentOnes(t *testing.T) {
+	denials := &tap.DryRunDenials{}
+	for version := range uint64(5) {
+		denials.List(tap.Filter{}, onlyVersion(version))
+		for i := range tap.MaxRecent {
+			denials.Add(wouldDenyRecord("/"+strconv.Itoa(i), version, true))
+		}
+		list, omitted := denials.List(tap.Filter{}, onlyVersion(version))
+		if len(list) != tap.MaxRecent || omitted != 0 {
+			t.Errorf("after %d edits, got %d requests and %d omitted, want 200 and 0", version, len(list), omitted)
+		}
+	}
+
+	list, omitted := denials.List(tap.Filter{}, onlyVersion(3))
+	if len(list) != 0 || omitted != tap.MaxRecent {
+		t.Errorf("after a revert, got %d requests and %d omitted, want 0 and 200", len(list), omitted)
+	}
+}
+
+func TestDryRunDenialsAreListedWhileRequestsArrive(t *testing.T) {
+	denials := &tap.DryRunDenials{}
+	var senders sync.WaitGroup
+	for version := range uint64(2) {
+		senders.Go(func() {
+			for i := range 500 {
+				denials.Add(wouldDenyRecord("/"+strconv.Itoa(i%50), version, i%10 != 0))
+			}
+		})
+	}
+	for range 20 {
+		denials.List(tap.Filter{}, onlyVersion(1))
+	}
+	senders.Wait()
+
+	list, total := denials.List(tap.Filter{}, onlyVersion(1))
+	for _, r := range list {
+		total += 1 + r.Repeats
+	}
+	if total != 500 {
+		t.Errorf("%d requests are listed or omitted, want 500", total)
 	}
 }
 
