@@ -42,6 +42,10 @@ func (t TopResponse) Minus(earlier *TopResponse) *TopResponse {
 	t.UnmatchedDryRun = unmatchedCounting.difference(t.UnmatchedDryRun, earlier.UnmatchedDryRun)
 	t.LiftableDenials = liftableCounting.difference(t.LiftableDenials, earlier.LiftableDenials)
 	t.Decisions = decisionCounting.difference(t.Decisions, earlier.Decisions)
+	if len(t.UnmatchedDryRun) > 0 {
+		// Their sum decreases when one Service starts over, which is no reset of the others.
+		t.SetUnmatchedDryRun(t.UnmatchedDryRun)
+	}
 	for i, list := range t.failureLists() {
 		*list = failureCounting.difference(*list, *earlier.failureLists()[i])
 	}
