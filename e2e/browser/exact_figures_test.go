@@ -311,6 +311,27 @@ func TestIncompleteListOfWouldBeDenialsSaysSo(t *testing.T) {
 	l.checkCard(ctx, deniedRequest, "cart.shop")
 }
 
+// TestMixedFailuresSelectAllServices has an entry that names one Service but also counts
+// the failures of others.
+func TestMixedFailuresSelectAllServices(t *testing.T) {
+	const at = "2026-01-01T00:01:00Z"
+	front := stubAdminResponses(t, startDemo(t), map[string]string{
+		"/top": fmt.Sprintf(`{"at": %[1]q, "since": "2026-01-01T00:00:00Z", "state": "LIVE",
+			"causes": {"no_endpoints": "the Service has no endpoints"},
+			"failures": [{"service": "cart.shop", "cause": "no_endpoints", "reason": "cart has no pods",
+				"count": 2, "last": %[1]q, "mixed": true}]}`, at),
+		"/recent": fmt.Sprintf(`{"requests": [
+			{"at": %[1]q, "service": "cart.shop", "cause": "no_endpoints", "reason": "cart has no pods"},
+			{"at": %[1]q, "service": "stock.shop", "cause": "no_endpoints", "reason": "stock has no pods"}]}`, at),
+	})
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(front))
+	waitForText(ctx, t, "#problems .title", "the Service has no endpoints")
+	waitForValue(ctx, t, `document.querySelector("#problems .scope").textContent`, "1 or more services")
+	evaluateScript[bool](ctx, t, `document.querySelector("#problems details button").click(), true`)
+	waitForText(ctx, t, "#requests", "stock has no pods")
+}
+
 func TestLiveListSaysThatWaypointIsUnreachable(t *testing.T) {
 	d := startDemo(t)
 	front := stubAdminResponses(t, d, map[string]string{"/top": ""}) // the stream stays open

@@ -183,6 +183,7 @@ var failureCounting = counting[diagnosis.FailureCount, [5]string]{
 			e, earlier = earlier, e
 		}
 		e.Count += earlier.Count
+		e.IsMixed = e.IsMixed || earlier.IsMixed
 		return e
 	},
 	minus: func(e, earlier diagnosis.FailureCount) diagnosis.FailureCount {

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
@@ -22,5 +23,14 @@ func TestEditOfOneDryRunIsNoBurstOfDenials(t *testing.T) {
 	after := response(diagnosis.UnmatchedCount{Service: "stock", Denials: 42})
 	if n := after.Minus(before).Decisions[0].Decisions; n != 2 {
 		t.Errorf("the interval has %d would-be denials, want 2", n)
+	}
+}
+
+func TestSumWithMixedFailuresIsMixed(t *testing.T) {
+	mixed := TopResponse{AppClientErrors: []diagnosis.FailureCount{{Count: 7, IsMixed: true}}}
+	later := TopResponse{AppClientErrors: []diagnosis.FailureCount{{Count: 1, LastFailureAt: time.Now()}}}
+	sum := mixed.Plus(&later).AppClientErrors
+	if len(sum) != 1 || !sum[0].IsMixed {
+		t.Errorf("the sum is %+v, want one mixed entry", sum)
 	}
 }

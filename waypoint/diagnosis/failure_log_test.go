@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"context"
 	"log/slog"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -49,6 +50,22 @@ func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 	}
 	if all[0].FailureGroupID == all[1].FailureGroupID {
 		t.Errorf("both groups have the ID %v, want distinct IDs", all[0].FailureGroupID)
+	}
+}
+
+func TestOnlyGroupBeyondLimitIsMixed(t *testing.T) {
+	l := NewLog(eventlog.New(nil))
+	for i := range 503 {
+		l.RecordFailure(&telemetry.Record{UpstreamCluster: strconv.Itoa(i)}, &failures.Failure{Cause: failures.NoEndpoints})
+	}
+	var mixedCounts []uint64
+	for _, group := range l.FailureGroups() {
+		if group.IsMixed {
+			mixedCounts = append(mixedCounts, group.Count)
+		}
+	}
+	if len(mixedCounts) != 1 || mixedCounts[0] != 3 {
+		t.Errorf("the mixed groups count %v, want one that counts 3", mixedCounts)
 	}
 }
 

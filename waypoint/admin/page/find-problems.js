@@ -23,7 +23,7 @@ import {isHTTP} from './request-row.js';
  * @typedef {{key: string, kind: Kind, active: boolean, age: number, title: string, hint: string,
  *   rate: number, count: number, services: string[], details: string[], filter?: {status?: string, cause?: string},
  *   latest?: {last?: string, request?: string, source?: string}, clients?: string[], since?: string, units?: Unit[],
- *   selection?: import('./selection.js').Selection}} Problem
+ *   selection?: import('./selection.js').Selection, mayHaveMoreServices?: boolean}} Problem
  */
 
 /** @type {Kind[]} */
@@ -145,7 +145,8 @@ function groupFailures({now, before, seconds}, kind, listOf, requests = []) {
     const [latest] = covered;
     const services = distinct(covered.map(f => f.service)).sort();
     const reasons = reasonsOf(covered, requests);
-    const hasOneReason = reasons.length === 1 && !covered.some(f => f.mixed);
+    const isMixed = covered.some(f => f.mixed);
+    const hasOneReason = reasons.length === 1 && !isMixed;
     const summary = byStatus ? `applications responded with status ${key}` : now.causes?.[key] || key;
     return {
       key: `${kind} ${key}`,
@@ -162,6 +163,7 @@ function groupFailures({now, before, seconds}, kind, listOf, requests = []) {
       count: sumCounts(covered),
       units: unitsOf(covered.map(f => Boolean(f.request || f.status))),
       services,
+      mayHaveMoreServices: isMixed,
     };
   });
 }

@@ -121,7 +121,8 @@ function describeState({rate, since, age}) {
 }
 
 /** @param {Problem} p */
-function describeScope({services}) {
+function describeScope({services, mayHaveMoreServices}) {
+  if (services.length && mayHaveMoreServices) return `${services.length} or more services`;
   if (services.length === 1) return shortHost(services[0]);
   return services.length ? plural(services.length, 'service') : '';
 }
