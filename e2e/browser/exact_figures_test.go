@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -309,6 +310,33 @@ func TestIncompleteListOfWouldBeDenialsSaysSo(t *testing.T) {
 	setView(ctx, t, url.Values{"tab": {"requests"}, "status": {"dry-run"}})
 	waitForValue(ctx, t, `document.querySelector("#tap").textContent.match(/^(\d+) .* omits (\d+)/)?.slice(1).reduce((a, b) => +a + +b)`, "250")
 	l.checkCard(ctx, deniedRequest, "cart.shop")
+}
+
+// TestFailureButtonOmitsEarlierAttempts has a request whose first attempt fails like
+// another request, but which ends for another cause.
+func TestFailureButtonOmitsEarlierAttempts(t *testing.T) {
+	var attempts atomic.Int64
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/close" && attempts.Add(1) > 1 {
+			panic(http.ErrAbortHandler)
+		}
+		w.Header().Set("Connection", "close")
+		w.WriteHeader(http.StatusInternalServerError)
+	}))
+	t.Cleanup(app.Close)
+	const retries = `---
+{apiVersion: networking.istio.io/v1, kind: VirtualService, metadata: {name: cart, namespace: shop},
+  spec: {hosts: [cart], http: [{route: [{destination: {host: cart}}], retries: {attempts: 1, retryOn: 5xx}}]}}
+`
+	d := startDemo(t, writeManifests(t, policyYAML("cart", "DENY", "/admin")+retries),
+		"--backend", "cart.shop="+app.Listener.Addr().String())
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(d.adminURL))
+	l := &ledger{t: t, demo: d, sent: map[sentRequest]int{}}
+	l.send(sentRequest{"cart.shop", "shop/web", "GET /close"})
+	l.send(sentRequest{"cart.shop", "shop/web", brokenRequest})
+	l.checkCard(ctx, brokenRequest, "cart.shop")
+	l.checkCard(ctx, "GET /close", "cart.shop")
 }
 
 // TestMixedFailuresSelectAllServices has an entry that names one Service but also counts

@@ -13,13 +13,23 @@ import * as view from './view.js';
  */
 
 /**
+ * Reports whether r ended with the cause in the filter, which also finds the requests
+ * that were retried for it and then failed for another.
+ * @param {Request} r
+ */
+function endedWithCause({cause}) {
+  const wanted = view.get('cause').toLowerCase();
+  return wanted ? cause === wanted : Boolean(cause);
+}
+
+/**
  * What happened to the requests of each kind of problem. A status or a cause does not
  * tell: a policy sends 403 like an application, and a retry can hide any cause.
  * @type {Map<string, {label: string, test: (r: Request) => boolean}>}
  */
 const kinds = new Map([
-  ['failure', {label: 'failures', test: r => Boolean(r.cause)}],
-  ['client', {label: 'rejected requests', test: r => Boolean(r.cause)}],
+  ['failure', {label: 'failures', test: endedWithCause}],
+  ['client', {label: 'rejected requests', test: endedWithCause}],
   ['failed_open', {label: 'requests that failed open', test: r => Boolean(r.failed_open)}],
   ['retried', {label: 'retried requests', test: r => Boolean(r.retried)}],
   ['denial', {label: 'denials by policy', test: isDenial}],
