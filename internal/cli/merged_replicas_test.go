@@ -140,3 +140,17 @@ spec:
 		t.Errorf("for denials and failures, tap printed %q, want no would-be denial", out)
 	}
 }
+
+func TestTapListsFailedWouldBeDenialOnce(t *testing.T) {
+	const request = `"at": "2026-01-01T00:00:00Z", "id": "1", "method": "POST", "path": "/hello", "status": 500`
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"requests": [{%[1]s, "reason": "it broke"}],
+			"dry_run": [{%[1]s, "dry_run": {"reason": "no rule matched"}}]}`, request)
+	}))
+	defer server.Close()
+	out, _ := runCommand(t, "tap", "--admin", server.URL, "--last", "5", "--status", "5xx,dry-run")
+	const want = "it broke; would be denied by a dry run: no rule matched"
+	if strings.Count(out, "/hello") != 1 || !strings.Contains(out, want) {
+		t.Errorf("tap printed %q, want one request with %q", out, want)
+	}
+}
