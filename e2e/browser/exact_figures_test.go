@@ -305,7 +305,7 @@ func TestIncompleteListOfWouldBeDenialsSaysSo(t *testing.T) {
 	}
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#tab=policies&policy-search=nobody"))
-	waitForVisibleText(ctx, t, "#would-deny-note", "The list is incomplete")
+	waitForVisibleText(ctx, t, "#would-deny-note", "No kept request matches. The list is incomplete")
 	checkPageLayouts(ctx, t, "dry-run-incomplete")
 	setView(ctx, t, url.Values{"tab": {"requests"}, "status": {"dry-run"}})
 	waitForValue(ctx, t, `document.querySelector("#tap").textContent.match(/^(\d+) .* omits (\d+)/)?.slice(1).reduce((a, b) => +a + +b)`, "250")
@@ -366,5 +366,5 @@ func TestLiveListSaysThatWaypointIsUnreachable(t *testing.T) {
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(front+"/#tab=requests&live=1"))
 	waitForText(ctx, t, "#load-errors", "Cannot reach the waypoint")
-	waitForText(ctx, t, "#tap", "No live requests, because the waypoint is unreachable.")
+	waitForText(ctx, t, "#tap", "No new requests are shown, because the waypoint is unreachable.")
 }

@@ -22,7 +22,7 @@ let isUnreachable = false;
 
 function renderStatus() {
   const isRunning = stream !== undefined && !stream.signal.aborted;
-  if (isRunning) setText(byId('tap'), isUnreachable ? 'No live requests, because the waypoint is unreachable.' : status);
+  if (isRunning) setText(byId('tap'), isUnreachable ? 'No new requests are shown, because the waypoint is unreachable.' : status);
 }
 
 /** @param {string} text */

@@ -174,8 +174,11 @@ function renderShortList(id, requests, search) {
 /** @param {string} id @param {Request[]} requests @param {number|undefined} omitted @param {string} search */
 function renderWouldDeny(id, requests, omitted, search) {
   const more = renderShortList(id, requests, search);
-  const rest = more ? `… and ${plural(more, 'more row')}.` : '';
-  setText(byId(`${id}-note`), `${rest} ${describeOmittedDryRun(omitted)}`.trim());
+  const sentences = [];
+  if (!requests.length) sentences.push('No kept request matches.');
+  if (more) sentences.push(`… and ${plural(more, 'more row')}.`);
+  if (omitted) sentences.push(describeOmittedDryRun(omitted));
+  setText(byId(`${id}-note`), sentences.join(' '));
   // An empty result must not pass for proof that nobody would be denied.
   if (omitted) byId(`${id}-section`).hidden = false;
 }
