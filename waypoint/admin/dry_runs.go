@@ -56,7 +56,7 @@ func findDryRunVersions(config *compiled.Config) map[string][]map[uint64]bool {
 // SetUnmatchedDryRun sets t.UnmatchedDryRun, and makes their sum the count in t.Decisions
 // that stands for the same denials. The metric behind that count includes those of
 // replaced policies.
-func (t *TopResponse) SetUnmatchedDryRun(counts []diagnosis.UnmatchedCount) {
+func (t *TopResponse) SetUnmatchedDryRun(counts []diagnosis.DenialCount) {
 	t.UnmatchedDryRun = unmatchedCounting.sum(counts)
 	var total uint64
 	for _, c := range counts {

@@ -147,13 +147,13 @@ var decisionCounting = counting[DecisionCount, [4]string]{
 	},
 }
 
-var unmatchedCounting = counting[diagnosis.UnmatchedCount, string]{
-	key: func(e diagnosis.UnmatchedCount) string { return e.Service },
-	plus: func(e, earlier diagnosis.UnmatchedCount) diagnosis.UnmatchedCount {
+var unmatchedCounting = counting[diagnosis.DenialCount, string]{
+	key: func(e diagnosis.DenialCount) string { return e.Service },
+	plus: func(e, earlier diagnosis.DenialCount) diagnosis.DenialCount {
 		e.Denials += earlier.Denials
 		return e
 	},
-	minus: func(e, earlier diagnosis.UnmatchedCount) diagnosis.UnmatchedCount {
+	minus: func(e, earlier diagnosis.DenialCount) diagnosis.DenialCount {
 		e.Denials = increase(e.Denials, earlier.Denials)
 		return e
 	},

@@ -9,7 +9,7 @@ import (
 )
 
 func TestEditOfOneDryRunIsNoBurstOfDenials(t *testing.T) {
-	response := func(counts ...diagnosis.UnmatchedCount) *TopResponse {
+	response := func(counts ...diagnosis.DenialCount) *TopResponse {
 		top := &TopResponse{Decisions: []DecisionCount{
 			{Policy: telemetry.NoPolicy, Action: "ALLOW", Result: "denied", EnforcementMode: "dry_run"},
 		}}
@@ -17,10 +17,10 @@ func TestEditOfOneDryRunIsNoBurstOfDenials(t *testing.T) {
 		return top
 	}
 	before := response(
-		diagnosis.UnmatchedCount{Service: "cart", Denials: 60},
-		diagnosis.UnmatchedCount{Service: "stock", Denials: 40},
+		diagnosis.DenialCount{Service: "cart", Denials: 60},
+		diagnosis.DenialCount{Service: "stock", Denials: 40},
 	)
-	after := response(diagnosis.UnmatchedCount{Service: "stock", Denials: 42})
+	after := response(diagnosis.DenialCount{Service: "stock", Denials: 42})
 	if n := after.Minus(before).Decisions[0].Decisions; n != 2 {
 		t.Errorf("the interval has %d would-be denials, want 2", n)
 	}

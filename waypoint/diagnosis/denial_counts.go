@@ -13,10 +13,10 @@ import (
 // Further ones share the name "other".
 const maxCountedServices = 5000
 
-// An UnmatchedCount is the number of requests and TCP connections to a Service that matched
+// A DenialCount is the number of requests and TCP connections to a Service that matched
 // no ALLOW policy or, in [Log.Denials], that were denied for any reason. The decision
 // counters have only the sum of all Services.
-type UnmatchedCount struct {
+type DenialCount struct {
 	Service string `json:"service"`
 	Denials uint64 `json:"denials"`
 }
@@ -38,18 +38,18 @@ func (c *serviceCounts) add(service string) {
 	c.byService[service]++
 }
 
-func (c *serviceCounts) list() []UnmatchedCount {
+func (c *serviceCounts) list() []DenialCount {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return sortedCounts(c.byService)
 }
 
-func sortedCounts(byService map[string]uint64) []UnmatchedCount {
-	var all []UnmatchedCount
+func sortedCounts(byService map[string]uint64) []DenialCount {
+	var all []DenialCount
 	for service, n := range byService {
-		all = append(all, UnmatchedCount{service, n})
+		all = append(all, DenialCount{service, n})
 	}
-	slices.SortFunc(all, func(a, b UnmatchedCount) int { return cmp.Compare(a.Service, b.Service) })
+	slices.SortFunc(all, func(a, b DenialCount) int { return cmp.Compare(a.Service, b.Service) })
 	return all
 }
 
@@ -68,10 +68,10 @@ func (l *Log) countDenial(r *telemetry.Record) {
 
 // Denials returns the denials since startup of the Services that have any, sorted by
 // Service.
-func (l *Log) Denials() []UnmatchedCount { return l.denied.list() }
+func (l *Log) Denials() []DenialCount { return l.denied.list() }
 
 // UnmatchedDenials is like [Log.Denials] for the requests that matched no ALLOW policy.
-func (l *Log) UnmatchedDenials() []UnmatchedCount { return l.unmatched.list() }
+func (l *Log) UnmatchedDenials() []DenialCount { return l.unmatched.list() }
 
 // CountUnmatchedDryRun counts a request or connection to service that would match no
 // ALLOW policy if the dry-run policies with the given version were enforced.
@@ -81,6 +81,6 @@ func (l *Log) CountUnmatchedDryRun(service string, version uint64) {
 
 // UnmatchedDryRuns is like [Log.UnmatchedDenials] for the denials that
 // [Log.CountUnmatchedDryRun] has counted, if their policies are still loaded.
-func (l *Log) UnmatchedDryRuns(isLoaded tap.IsLoadedFunc) []UnmatchedCount {
+func (l *Log) UnmatchedDryRuns(isLoaded tap.IsLoadedFunc) []DenialCount {
 	return sortedCounts(l.unmatchedDryRun.Totals(isLoaded))
 }

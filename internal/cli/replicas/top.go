@@ -33,7 +33,7 @@ func (tr *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 	t.Problems = []problems.Problem{}
 	t.ControlPlane.Connected = t.QueriedReplicas.IncludedPodCount > 0
 	// These counts start over when a policy changes, so they must not accumulate.
-	var unmatchedDryRun []diagnosis.UnmatchedCount
+	var unmatchedDryRun []diagnosis.DenialCount
 	for _, r := range tr.sortedReplicas() {
 		if err, tried := results[r]; !tried || err != nil || r.lastTopSnapshot == nil {
 			continue

@@ -242,7 +242,7 @@ func (s Service) toIstioService() *model.Service {
 	}
 }
 
-// disableIstiodLogging disables istiod's logging. Otherwise, istiod would log
+// configureIstiod sets what istiod keeps in global variables. By default, it would log
 // each of the thousands of policies that it translates only partially.
 var configureIstiod = sync.OnceFunc(func() {
 	features.BlockLoopbackInJWKSURIs = false // the tests serve their keys there
