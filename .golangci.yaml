@@ -61,14 +61,14 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/authz
-            - github.com/gowaypoint/gowaypoint/internal/findingid
-            - github.com/gowaypoint/gowaypoint/internal/httpsyntax
-            - github.com/gowaypoint/gowaypoint/internal/istioname
-            - github.com/gowaypoint/gowaypoint/internal/lazyregexp
-            - github.com/gowaypoint/gowaypoint/internal/plural
-            - github.com/gowaypoint/gowaypoint/internal/proxysetting
-            - github.com/gowaypoint/gowaypoint/internal/readingcache
-            - github.com/gowaypoint/gowaypoint/internal/redact
+            - github.com/gowaypoint/gowaypoint/internal/shared/findingid
+            - github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax
+            - github.com/gowaypoint/gowaypoint/internal/shared/istioname
+            - github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp
+            - github.com/gowaypoint/gowaypoint/internal/shared/plural
+            - github.com/gowaypoint/gowaypoint/internal/shared/proxysetting
+            - github.com/gowaypoint/gowaypoint/internal/shared/readingcache
+            - github.com/gowaypoint/gowaypoint/internal/shared/redact
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
@@ -86,8 +86,8 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/xdsclient
-            - github.com/gowaypoint/gowaypoint/internal/istioname
-            - github.com/gowaypoint/gowaypoint/internal/pacing
+            - github.com/gowaypoint/gowaypoint/internal/shared/istioname
+            - github.com/gowaypoint/gowaypoint/internal/shared/pacing
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
@@ -98,10 +98,10 @@ linters:
           allow:
             - github.com/gowaypoint/gowaypoint/telemetry
             - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch
-            - github.com/gowaypoint/gowaypoint/internal/configwarning
-            - github.com/gowaypoint/gowaypoint/internal/istioname
-            - github.com/gowaypoint/gowaypoint/internal/pacing
-            - github.com/gowaypoint/gowaypoint/internal/redact
+            - github.com/gowaypoint/gowaypoint/internal/shared/configwarning
+            - github.com/gowaypoint/gowaypoint/internal/shared/istioname
+            - github.com/gowaypoint/gowaypoint/internal/shared/pacing
+            - github.com/gowaypoint/gowaypoint/internal/shared/redact
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
@@ -190,7 +190,7 @@ linters:
         # waypoint/wire/h2 is tested against this implementation. net/http cannot send CONNECT on a
         # caller's connection.
       - linters: [usestdlibvars]
-        path: '^(authz|waypoint/wire/(h1|h2|hbone)|internal/(cli/authzcmd|demo/node))/'
+        path: '^(authz|waypoint/wire/(h1|h2|hbone)|internal/tools/(policy|demo/node))/'
         text: 'http\.Method'
         # Code that uses message.Head or authz.Request does not import net/http, so it spells out
         # methods.

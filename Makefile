@@ -286,7 +286,7 @@ $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint:
 	GOBIN=$(dir $@) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
 lint-links: ## Check the doc links in the Go comments of all modules
-	go run ./internal/doclinks
+	go run ./internal/testutil/doclinks
 
 lint-source: ## Run the tests that analyze the Go source, such as the check of fields.txt
 	.ci/tagged source

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/internal/facts"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 )
 
 // adviceFor says how to supply a single fact to [Chain.Decide].

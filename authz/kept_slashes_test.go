@@ -3,7 +3,7 @@ package authz
 import (
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/internal/readingcache"
+	"github.com/gowaypoint/gowaypoint/internal/shared/readingcache"
 )
 
 func TestKeptSlashSatisfiesOnlyItsWildcard(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/internal/readingcache"
+	"github.com/gowaypoint/gowaypoint/internal/shared/readingcache"
 )
 
 func pick[T any](random *rand.Rand, all []T) T { return all[random.IntN(len(all))] }

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/internal/readingcache"
+	"github.com/gowaypoint/gowaypoint/internal/shared/readingcache"
 )
 
 // This file lists the readings of a path, which reading_evaluation.go evaluates.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/notation"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 )
 
 // A Reading is an interpretation of a request that differs from what the client sent,

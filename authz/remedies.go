@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 )
 
 // AddRemedies sets the fields Remedies and Sent of denied, which is the reading of r that

@@ -15,7 +15,7 @@
 //
 // This package and its subpackages guarantee the following:
 //   - They do not import the proxy. From the rest of the project, they use only
-//     authz/x/xdsmatch, internal/redact and internal/istioname.
+//     authz/x/xdsmatch, internal/shared/redact and internal/shared/istioname.
 //   - The hot paths of metrics and text formats do not allocate in steady
 //     state.
 //   - No exporter, log sink or collector ever blocks a request. Queues are

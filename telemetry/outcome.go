@@ -1,7 +1,7 @@
 package telemetry
 
 import (
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 )
 
 // CalledService returns the host name of the Service that the client addressed.

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
 	"github.com/gowaypoint/gowaypoint/authz/internal/serveropts"
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
-	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/jwtsim"
 )
 
 // testSecret signs the tokens of cases. Only the chains that [Middleware.Run] loads accept it.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 )
 
 // parseTarget validates and normalizes the request target of r and stores the

@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp"
 )
 
 // A RequestAuthentication is an Istio object of that kind. API versions v1 and

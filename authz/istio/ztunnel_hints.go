@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/internal/shared/findingid"
 )
 
 // This file words the advice for a rule with HTTP attributes that only ztunnel enforces.

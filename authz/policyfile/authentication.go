@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify/jwtxds"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 )
 
 // proxies returns the waypoint and the sidecar that a stands in for.

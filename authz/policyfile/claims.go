@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
-	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/jwtsim"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 )
 
 // statusUnauthorized is defined here so that the package does not import net/http.

@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/internal/authn"
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 )
 
 // A sharedState holds what all loads of one watcher share.

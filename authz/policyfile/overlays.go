@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp"
 )
 
 // A rootKustomization is one that no other kustomization includes.

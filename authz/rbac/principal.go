@@ -8,7 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/peeraddress"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 )
 
 func translatePrincipal(p *rbacv3.Principal, l rbacFilterKind) (authz.Clause, error) {

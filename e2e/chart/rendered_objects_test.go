@@ -21,7 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 	"github.com/gowaypoint/gowaypoint/charts"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"

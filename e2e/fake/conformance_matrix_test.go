@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
-	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
+	"github.com/gowaypoint/gowaypoint/internal/conformance"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
-	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
+	"github.com/gowaypoint/gowaypoint/internal/conformance"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
-	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
+	"github.com/gowaypoint/gowaypoint/internal/conformance"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/kube/replicas"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"

@@ -16,8 +16,8 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/preflight"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )

@@ -12,8 +12,8 @@ import (
 
 	"istio.io/istio/istioctl/pkg/writer/compare"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/preflight"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 

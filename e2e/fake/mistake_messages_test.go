@@ -12,12 +12,12 @@ import (
 	"istio.io/istio/pkg/config/schema/gvk"
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
-	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
-	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/kube/installation"
+	"github.com/gowaypoint/gowaypoint/internal/kube/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/kube/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/preflight"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/rollout"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 

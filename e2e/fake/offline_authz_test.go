@@ -13,8 +13,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )

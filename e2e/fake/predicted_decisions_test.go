@@ -21,7 +21,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

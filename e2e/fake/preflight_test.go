@@ -12,8 +12,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/preflight"
 )
 
 // unpredictable lists the fixtures that differ from Envoy for a reason other

@@ -16,9 +16,9 @@ import (
 	"istio.io/istio/pkg/config/validation"
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/preflight"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/mesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

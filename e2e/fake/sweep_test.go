@@ -27,9 +27,9 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
-	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/preflight"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )

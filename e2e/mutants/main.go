@@ -4,7 +4,7 @@
 //
 //	make mutants SEED=7 ARGS='-n 100 -in datapath' | tee survivors
 //	make mutants ARGS='-alone -in waypoint/config -files lastgood_'
-//	make mutants ARGS='-command -n 30 -in authz/x/policydiff'
+//	make mutants ARGS='-command -n 30 -in authz/x/model/policydiff'
 //	make mutants ARGS='-again $PWD/survivors'
 //
 // Each seed selects a different sample of mutations. The source files are not
@@ -44,23 +44,23 @@ var packageGroups = map[string][]string{
 		"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/wire/h1", "waypoint/wire/h2", "waypoint/wire/hbone",
 		"waypoint/tcpproxy",
 	},
-	"commands": {"internal/cli/observe", "telemetry/tap", "authz/x/mesh"},
+	"commands": {"internal/tools/policy/observe", "telemetry/tap", "authz/x/model/mesh"},
 	"verdicts": {
-		"waypoint/config", "authz/x/lint", "authz/x/policydiff", "authz/x/solver", "internal/cli/conformance",
-		"internal/cli/rollout",
+		"waypoint/config", "internal/tools/policy/lint", "authz/x/model/policydiff", "authz/x/model/solver", "internal/conformance",
+		"internal/tools/cluster/rollout",
 	},
 }
 
 // commandsByPackage maps the directory of a package to those of the packages that
 // test it through a command, for -command.
 var commandsByPackage = map[string][]string{
-	"waypoint/config":          {"waypoint"},
-	"authz/x/lint":             {"internal/cli/authzcmd", "internal/cli"},
-	"authz/x/policydiff":       {"internal/cli/authzcmd", "internal/cli"},
-	"authz/x/solver":           {"internal/cli/authzcmd", "internal/cli"},
-	"internal/cli/conformance": {"internal/cli"},
-	"internal/cli/observe":     {"internal/cli/authzcmd"},
-	"internal/cli/rollout":     {"internal/cli"},
+	"waypoint/config":                {"waypoint"},
+	"internal/tools/policy/lint":     {"internal/tools/policy/authzcmd", "internal/cli"},
+	"authz/x/model/policydiff":       {"internal/tools/policy/authzcmd", "internal/cli"},
+	"authz/x/model/solver":           {"internal/tools/policy/authzcmd", "internal/cli"},
+	"internal/conformance":           {"internal/cli"},
+	"internal/tools/policy/observe":  {"internal/tools/policy/authzcmd"},
+	"internal/tools/cluster/rollout": {"internal/cli"},
 }
 
 // lineNumberRegexp matches the line number in a mutation's description, which

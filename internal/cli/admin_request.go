@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+	"github.com/gowaypoint/gowaypoint/internal/shared/complete"
 )
 
 // allowedDebugPorts are the ports that "waypoint request" can send to. They

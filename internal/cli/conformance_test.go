@@ -13,8 +13,8 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/conformance"
+	"github.com/gowaypoint/gowaypoint/internal/kube/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

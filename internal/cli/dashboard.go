@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/kube/replicas"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/extend"
-	"github.com/gowaypoint/gowaypoint/internal/demo"
-	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/tools/demo"
+	"github.com/gowaypoint/gowaypoint/internal/tools/demo/manifests"
 )
 
 // normalizeDemoAddresses validates the --listen and --backend addresses in o

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/demo"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/demo"
 )
 
 // TestDemoScenarioSucceeds runs the complete demo scenario in this process,
@@ -86,7 +86,7 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // the demo keeps its log file
 	dir := t.TempDir()
 	for _, name := range []string{"mesh.yaml", "policy.yaml"} {
-		b, err := os.ReadFile(filepath.Join("../demo/default", name))
+		b, err := os.ReadFile(filepath.Join("../tools/demo/default", name))
 		testutil.NoError(t, err)
 		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 	}

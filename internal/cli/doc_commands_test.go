@@ -66,7 +66,7 @@ var (
 // demo" examples. It starts each demo and then runs the curl commands that the
 // page shows for it.
 func TestDocumentedCommandsAreTested(t *testing.T) {
-	policy, err := os.ReadFile("../demo/default/policy.yaml")
+	policy, err := os.ReadFile("../tools/demo/default/policy.yaml")
 	testutil.NoError(t, err)
 	texts := map[string]string{}
 	for _, page := range listMarkdownDocFiles(t) {

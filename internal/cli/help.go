@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/authzcmd"
-	"github.com/gowaypoint/gowaypoint/internal/cli/top"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/top"
+	"github.com/gowaypoint/gowaypoint/internal/tools/policy/authzcmd"
 )
 
 // defaultHelpWidth is the number of columns for help that does not go to a

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/kube/replicas"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/rollout"
 )
 
 // This file prints the output of "-o yaml". Standard error has only comments and merge

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
-	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/kube/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/rollout"
 )
 
 // applyWithYAML runs apply in a cluster that answers only reads. Its Gateway is deployed,

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
-	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
-	"github.com/gowaypoint/gowaypoint/internal/cli/top"
+	"github.com/gowaypoint/gowaypoint/internal/kube/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/top"
 )
 
 // This file prints or runs the plans of apply, canary and delete.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
-	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
-	"github.com/gowaypoint/gowaypoint/internal/cli/top"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/preflight"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/top"
 )
 
 func statusCommand() *cobra.Command {

@@ -3,7 +3,7 @@ package cli
 import (
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/rollout"
 )
 
 func TestStatusSummary(t *testing.T) {

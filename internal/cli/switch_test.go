@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
-	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/kube/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/rollout"
 )
 
 func TestSwitchAll(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
-	"github.com/gowaypoint/gowaypoint/internal/cli/top"
+	"github.com/gowaypoint/gowaypoint/internal/kube/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/top"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 

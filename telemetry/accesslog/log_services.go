@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 	"github.com/gowaypoint/gowaypoint/telemetry/delivery"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"

@@ -6,7 +6,7 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/gowaypoint/gowaypoint/internal/configwarning"
+	"github.com/gowaypoint/gowaypoint/internal/shared/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 

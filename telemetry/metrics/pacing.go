@@ -3,7 +3,7 @@ package metrics
 import (
 	"io"
 
-	"github.com/gowaypoint/gowaypoint/internal/pacing"
+	"github.com/gowaypoint/gowaypoint/internal/shared/pacing"
 )
 
 // A pacedWriter makes a scrape share a single thread with the requests.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"sync"
 
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtrule"
-	"github.com/gowaypoint/gowaypoint/internal/plural"
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/plural"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callerlimit"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm"
 )

@@ -3,7 +3,7 @@ package admin
 import (
 	"strconv"
 
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )

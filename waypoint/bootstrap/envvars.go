@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 

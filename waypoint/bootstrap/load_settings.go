@@ -17,7 +17,7 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"google.golang.org/protobuf/types/known/wrapperspb"

@@ -1,6 +1,6 @@
 package bootstrap
 
-import "github.com/gowaypoint/gowaypoint/internal/redact"
+import "github.com/gowaypoint/gowaypoint/internal/shared/redact"
 
 // A SettingReport describes a startup setting that behaves differently than
 // with Istio's agent and Envoy.

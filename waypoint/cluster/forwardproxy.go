@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/monotime"
+	"github.com/gowaypoint/gowaypoint/internal/shared/monotime"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h1"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"

@@ -8,7 +8,7 @@ import (
 
 	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
 
-	"github.com/gowaypoint/gowaypoint/internal/monotime"
+	"github.com/gowaypoint/gowaypoint/internal/shared/monotime"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )

@@ -1,6 +1,6 @@
 package compiled
 
-import "github.com/gowaypoint/gowaypoint/internal/istioname"
+import "github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 
 // IdentityPatterns is a list of patterns that match client identities. The
 // syntax is that of principals in an AuthorizationPolicy, for example

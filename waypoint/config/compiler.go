@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/pacing"
+	"github.com/gowaypoint/gowaypoint/internal/shared/pacing"
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"

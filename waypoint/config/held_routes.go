@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/gowaypoint/gowaypoint/internal/plural"
+	"github.com/gowaypoint/gowaypoint/internal/shared/plural"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 

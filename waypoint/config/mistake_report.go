@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/configwarning"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/configwarning"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"

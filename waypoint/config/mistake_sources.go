@@ -3,8 +3,8 @@ package config
 import (
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/configwarning"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/shared/configwarning"
+	"github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"

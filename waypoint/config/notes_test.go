@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/internal/configwarning"
+	"github.com/gowaypoint/gowaypoint/internal/shared/configwarning"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"

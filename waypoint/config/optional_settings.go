@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/gowaypoint/gowaypoint/internal/configwarning"
+	"github.com/gowaypoint/gowaypoint/internal/shared/configwarning"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 

@@ -3,7 +3,7 @@ package exchange
 import (
 	"slices"
 
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"

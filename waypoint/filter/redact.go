@@ -3,7 +3,7 @@ package filter
 import (
 	"sync"
 
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )

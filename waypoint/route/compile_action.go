@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/xdsmatch"
-	"github.com/gowaypoint/gowaypoint/internal/configwarning"
+	"github.com/gowaypoint/gowaypoint/internal/shared/configwarning"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 )
 
 // Describe returns the conditions of m in readable form, such as "path /cart*"

@@ -3,7 +3,7 @@ package route
 import (
 	"errors"
 
-	"github.com/gowaypoint/gowaypoint/internal/configwarning"
+	"github.com/gowaypoint/gowaypoint/internal/shared/configwarning"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"

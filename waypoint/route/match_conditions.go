@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+	"github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"

@@ -3,7 +3,7 @@ package tcpproxy
 import (
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/monotime"
+	"github.com/gowaypoint/gowaypoint/internal/shared/monotime"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"

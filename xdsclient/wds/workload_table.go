@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 )
 
 // A keyCheck says where to learn whether one rule has keys.

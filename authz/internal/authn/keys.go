@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 )
 
 const (

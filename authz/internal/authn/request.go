@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/internal/setup"
-	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+	"github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 )
 
 // A Request is a jwtrule.Request that leaves the server's own request alone, and

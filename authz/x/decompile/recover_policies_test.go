@@ -12,7 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )

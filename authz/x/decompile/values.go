@@ -12,8 +12,8 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp"
 )
 
 // An attributeValues lists the AuthorizationPolicy values from which istiod

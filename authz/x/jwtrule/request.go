@@ -1,6 +1,6 @@
 package jwtrule
 
-import "github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+import "github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 
 // A Request is the part of an HTTP request that the JWT filter reads and
 // changes. Header names are lowercase.

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 )
 
 // WithAdvice returns phrase, followed by any advice in parentheses.

@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp"
 )
 
 // ClaimAttributePrefix starts the attribute of a verified JWT's claim.

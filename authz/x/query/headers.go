@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+	"github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 )
 
 // Header returns the value of the named header, with repeated lines joined by

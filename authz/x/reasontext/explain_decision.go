@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/tie"
 	"github.com/gowaypoint/gowaypoint/authz/x/notation"
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 )
 
 // Explain returns a one-line explanation of a policy decision. It names the

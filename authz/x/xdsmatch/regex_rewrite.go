@@ -8,7 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+	"github.com/gowaypoint/gowaypoint/internal/shared/lazyregexp"
 )
 
 // A RegexRewrite is a route's regex_rewrite, as policies must take it into account.

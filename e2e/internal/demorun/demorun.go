@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
-	"github.com/gowaypoint/gowaypoint/internal/demo"
-	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/demo"
+	"github.com/gowaypoint/gowaypoint/internal/tools/demo/manifests"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"

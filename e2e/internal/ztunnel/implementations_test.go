@@ -15,11 +15,11 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
-	democa "github.com/gowaypoint/gowaypoint/internal/demo/ca"
-	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
-	"github.com/gowaypoint/gowaypoint/internal/demo/node"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
+	democa "github.com/gowaypoint/gowaypoint/internal/tools/demo/ca"
+	"github.com/gowaypoint/gowaypoint/internal/tools/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/tools/demo/node"
 )
 
 // A pod is an application and its ztunnel.

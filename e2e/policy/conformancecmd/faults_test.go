@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"

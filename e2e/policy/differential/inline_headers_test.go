@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/oracle"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/reference"
-	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+	"github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

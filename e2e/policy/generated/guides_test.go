@@ -13,10 +13,10 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/lint"
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
-	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/kube/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/cluster/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/tools/policy/lint"
 )
 
 // A guide is the text of a page in docs/guides.

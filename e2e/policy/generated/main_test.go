@@ -18,8 +18,8 @@ import (
 	istiolog "istio.io/istio/pkg/log"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/internal/cli/authzcmd"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/tools/policy/authzcmd"
 )
 
 func TestMain(m *testing.M) {

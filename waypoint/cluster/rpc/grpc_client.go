@@ -24,7 +24,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+	"github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 

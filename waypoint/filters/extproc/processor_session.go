@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/gowaypoint/gowaypoint/internal/failurereason"
+	"github.com/gowaypoint/gowaypoint/internal/shared/failurereason"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"

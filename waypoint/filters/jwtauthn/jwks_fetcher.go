@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtverify"
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"

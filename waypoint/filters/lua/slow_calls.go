@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/monotime"
+	"github.com/gowaypoint/gowaypoint/internal/shared/monotime"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 

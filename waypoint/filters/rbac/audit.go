@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 )
 
 // An auditLine is the JSON record that the StdoutAuditLog logger writes. It has

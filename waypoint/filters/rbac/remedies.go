@@ -2,8 +2,8 @@ package rbac
 
 import (
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 )
 
 // addRemedies completes the reading of the request a that set denies, so that its reason

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/internal/proxysetting"
+	"github.com/gowaypoint/gowaypoint/internal/shared/proxysetting"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"

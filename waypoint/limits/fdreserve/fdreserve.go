@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/monotime"
+	"github.com/gowaypoint/gowaypoint/internal/shared/monotime"
 )
 
 // A ConnLimiter keeps some of the process's file descriptors free by rejecting

@@ -1,7 +1,7 @@
 package h1
 
 import (
-	"github.com/gowaypoint/gowaypoint/internal/failurereason"
+	"github.com/gowaypoint/gowaypoint/internal/shared/failurereason"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/failurereason"
+	"github.com/gowaypoint/gowaypoint/internal/shared/failurereason"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )

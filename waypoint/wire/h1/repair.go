@@ -3,7 +3,7 @@ package h1
 import (
 	"bytes"
 
-	"github.com/gowaypoint/gowaypoint/internal/failurereason"
+	"github.com/gowaypoint/gowaypoint/internal/shared/failurereason"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 

@@ -3,7 +3,7 @@ package h2
 import (
 	"encoding/binary"
 
-	"github.com/gowaypoint/gowaypoint/internal/failurereason"
+	"github.com/gowaypoint/gowaypoint/internal/shared/failurereason"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )

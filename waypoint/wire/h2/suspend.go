@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/monotime"
+	"github.com/gowaypoint/gowaypoint/internal/shared/monotime"
 )
 
 // idleHandlerState tracks whether a stream's handler is suspended, which means

@@ -3,7 +3,7 @@ package message
 import (
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+	"github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 

@@ -1,7 +1,7 @@
 package message
 
 import (
-	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+	"github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 )
 
 // QueryParam returns the first value of the named query parameter. ambiguous

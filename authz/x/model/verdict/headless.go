@@ -6,10 +6,10 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
-	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
-	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/policydiff"
+	"github.com/gowaypoint/gowaypoint/internal/shared/findingid"
 )
 
 // This file judges headless Services, whose clients connect to pod IPs and so bypass a

@@ -9,11 +9,11 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
-	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/internal/shared/findingid"
 )
 
 // This file finds the DENY policies for pods that a waypoint defeats. Behind a

@@ -10,10 +10,10 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/internal/shared/findingid"
 )
 
 // This file checks that ztunnel lets a waypoint connect to the pods behind it.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

@@ -2,7 +2,7 @@ package verdict
 
 import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/internal/shared/findingid"
 )
 
 // A Severity says how serious a pitfall of a policy is.

@@ -11,7 +11,7 @@ package verdict
 
 import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
 )
 
 // A Verdict holds the pitfalls of one policy, by their [Severity].

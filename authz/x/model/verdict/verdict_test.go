@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/internal/findingid"
+	"github.com/gowaypoint/gowaypoint/authz/x/model/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/shared/findingid"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/gen"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/oracle"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
-	"github.com/gowaypoint/gowaypoint/internal/httpsyntax"
+	"github.com/gowaypoint/gowaypoint/internal/shared/httpsyntax"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
-	"github.com/gowaypoint/gowaypoint/internal/istioname"
+	"github.com/gowaypoint/gowaypoint/internal/shared/istioname"
 )
 
 // A jsonObject is a part of Envoy's configuration that will be encoded as JSON.

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 
-	"github.com/gowaypoint/gowaypoint/internal/redact"
+	"github.com/gowaypoint/gowaypoint/internal/shared/redact"
 )
 
 // A secretKeychain is the keychain of an image pull secret. It ignores
