@@ -1,8 +1,6 @@
 package chart
 
 import (
-	"encoding/json"
-	"errors"
 	"math"
 	"os"
 	"os/exec"
@@ -19,16 +17,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// istioSourceDir returns the directory of the pinned Istio source in the module
-// cache, and downloads the source if necessary.
+// istioSourceDir returns the directory of the Istio source that go.mod selects, which may be
+// a checkout. It downloads the source if necessary.
 func istioSourceDir(t *testing.T) string {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), "go", "mod", "download", "-json", "istio.io/istio").Output()
-	var module struct{ Dir, Error string }
-	if err := errors.Join(err, json.Unmarshal(out, &module)); err != nil || module.Dir == "" {
-		t.Fatalf("locating the source of istio.io/istio failed: %v %s", err, module.Error)
-	}
-	return module.Dir
+	testutil.NoError(t, exec.CommandContext(t.Context(), "go", "mod", "download", "istio.io/istio").Run())
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.Dir}}", "istio.io/istio").Output()
+	testutil.NoError(t, err)
+	return strings.TrimSpace(string(out))
 }
 
 // istioTemplateObjects returns the Kubernetes objects that istiod deploys for

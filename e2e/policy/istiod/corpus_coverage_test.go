@@ -8,6 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestSamplePoliciesUseEveryField verifies that the sample policies in
@@ -35,7 +38,36 @@ func TestSamplePoliciesUseEveryField(t *testing.T) {
 	}
 	slices.Sort(missing)
 	for _, name := range slices.Compact(missing) {
-		t.Errorf("no corpus policy that istiod accepts uses %s", name)
+		if setting, isNew := jwtSettingsOfNextIstio[name]; isNew {
+			checkJWTSettingIsRejected(t, setting)
+		} else {
+			t.Errorf("no corpus policy that istiod accepts uses %s", name)
+		}
+	}
+}
+
+// jwtSettingsOfNextIstio has an example of each field or value that a JWT rule gains in Istio
+// 1.33. Only "make newest-istio" builds with an API that has them.
+var jwtSettingsOfNextIstio = map[string]string{
+	"istio.security.v1beta1.JWTRule.failed_status_metadata_key": "failedStatusMetadataKey: failure",
+	"istio.security.v1beta1.JWTRule.output_payload_to_metadata": "outputPayloadToMetadata: user",
+	"istio.security.v1beta1.JWTRule.presence=PERMISSIVE":        "presence: PERMISSIVE",
+}
+
+// checkJWTSettingIsRejected verifies that authz/istio does not silently drop a setting that it
+// cannot translate.
+func checkJWTSettingIsRejected(t *testing.T, setting string) {
+	p := &SamplePolicy{YAML: `{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {namespace: default, name: next},
+  spec: {targetRefs: [{group: "", kind: Service, name: reviews}], jwtRules: [{issuer: i, jwksUri: "http://keys.test:8080/keys", ` + setting + `}]}}`}
+	testutil.NoError(t, p.parse())
+	testutil.NoError(t, p.SpecErr)
+
+	b := &testCaseBatch{policyCorpus: []*SamplePolicy{p}}
+	alone := &TestCase{IndexesOfAppliedPolicies: []int{0}, Mesh: testMeshes(t)[0], Chain: filterChainsUnderTest[0]}
+	_, err := b.generateFiltersWithoutIstiod(alone, istio.Newest)
+	field, _, _ := strings.Cut(setting, ":")
+	if err == nil || !strings.Contains(err.Error(), field) {
+		t.Errorf("translating a rule with %s: got the error %v, want one that names the field", setting, err)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	extauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	"github.com/google/go-cmp/cmp"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/istiod/builder"
 	"google.golang.org/protobuf/proto"
@@ -48,6 +49,11 @@ func unpackFilters(filters []builder.Filter) ([]proto.Message, error) {
 		m, err := packed.UnmarshalNew()
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", f.Name, err)
+		}
+		// Only Istio 1.33 and later pass on a provider's clearRouteCache. It affects no
+		// decision, and the proxy follows istiod.
+		if provider, ok := m.(*extauthzv3.ExtAuthz); ok {
+			provider.ClearRouteCache = false
 		}
 		out = append(out, m)
 	}
