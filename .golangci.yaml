@@ -52,8 +52,8 @@ linters:
         - name: line-length-limit # lll exempts lines with a string; wrap those after the message
           arguments: [160]
     depguard:
-      # Imports go in one direction: cmd -> extend/program -> internal/cli -> waypoint ->
-      # (authz, xdsclient, telemetry, extend).
+      # Imports go in one direction: cmd -> extend/program -> internal/cli ->
+      # internal/tools -> waypoint -> (authz, xdsclient, telemetry, extend).
       # A file pattern ending in /** covers the directory and everything below it.
       rules:
         authz:
@@ -126,20 +126,18 @@ linters:
               desc: command packages must not be imported
             - pkg: github.com/gowaypoint/gowaypoint/charts
               desc: packaging code must not be imported
-        shared: # the rest of authz/x belongs to the policy tools
-          files: ["${base-path}/waypoint/**", "!$test"]
+        tools: # the proxy, the library and conformance must work without them
+          files: ["${base-path}/**", "!${base-path}/{internal/tools,internal/cli,e2e}/**", "!$test"]
           list-mode: lax
-          allow:
-            - github.com/gowaypoint/gowaypoint/authz/x/decompile$
-            - github.com/gowaypoint/gowaypoint/authz/x/dryrun$
-            - github.com/gowaypoint/gowaypoint/authz/x/jwtrule$
-            - github.com/gowaypoint/gowaypoint/authz/x/jwtverify
-            - github.com/gowaypoint/gowaypoint/authz/x/query$
-            - github.com/gowaypoint/gowaypoint/authz/x/reasontext$
-            - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch$
           deny:
-            - pkg: github.com/gowaypoint/gowaypoint/authz/x
-              desc: the proxy must not depend on the policy tools
+            - pkg: github.com/gowaypoint/gowaypoint/internal/tools
+              desc: only the command line may import the optional tools
+        model:
+          files: ["${base-path}/{waypoint,xdsclient,telemetry,extend}/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/gowaypoint/gowaypoint/authz/x/model
+              desc: the proxy follows its xDS, and must not depend on a model of the mesh
         filters:
           files: ["${base-path}/waypoint/{filter,filters}/**", "!$test"]
           list-mode: lax

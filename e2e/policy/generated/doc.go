@@ -10,9 +10,9 @@
 //   - A sidecar or gateway is an interpreter of its listeners, routes, clusters
 //     and endpoints.
 //
-// This reference shares no code with the packages under authz/x. The tests run
-// "waypoint authz" on the same manifests, and [Shrink] reduces a mesh on which
-// the two disagree.
+// This reference shares no code with the packages under authz/x/model. The
+// tests run "waypoint authz" on the same manifests, and [Shrink] reduces a mesh
+// on which the two disagree.
 //
 // The tests of the guides use the same reference on one fixed mesh. They follow a
 // guide, and then try every way into its Services and pods.
