@@ -13,14 +13,11 @@
 //	                                 the response body and trailers
 //	emitTelemetry      telemetry.go  sends the record to metrics, logs and the span
 //
-// sanitize.go removes the headers that a client must not set, and
-// clientaddress.go determines the client's address.
-//
-// reasons.go decides how a request without an upstream response ends and
-// whether it is retried, and reply.go sends the local reply. deadlines.go
-// handles timeouts and client disconnects. body.go forwards the request body,
-// body_filters.go passes bodies through filters, and callbacks.go implements
-// the operations that filters call.
+// clientaddress.go determines the client's address. reasons.go decides how a
+// request without an upstream response ends, retry.go whether it is retried,
+// and reply.go sends the local reply. deadlines.go handles timeouts and client
+// disconnects. body.go forwards the request body, body_filters.go passes bodies
+// through filters, and callbacks.go implements the operations that filters call.
 //
 // HTTP/1.1 and HTTP/2 differ only in their implementation of [message.Stream].
 // This package checks the version mainly for telemetry and to select the
