@@ -327,6 +327,10 @@ func (s *settingsCheck) compareProvider(name string, want extAuthzConfig, f *man
 	if isRedacted {
 		admin.Redact(want)
 	}
+	// Only Istio 1.33 and later pass on a provider's clearRouteCache.
+	if http, ok := got.(*httpextauthzv3.ExtAuthz); ok && s.clearsRouteCache(name) {
+		http.ClearRouteCache = false
+	}
 	switch {
 	case err != nil:
 		s.doubt("cannot read the filter %q: %v", f.Name, err)
@@ -343,6 +347,16 @@ func (s *settingsCheck) compareProvider(name string, want extAuthzConfig, f *man
 	case isRedacted:
 		s.note("the credentials for the provider %s are hidden, and were not compared", name)
 	}
+}
+
+// clearsRouteCache reports whether the MeshConfig sets clearRouteCache for the named provider.
+func (s *settingsCheck) clearsRouteCache(name string) bool {
+	for _, p := range s.set.MeshConfig.GetExtensionProviders() {
+		if p.GetName() == name {
+			return p.GetEnvoyExtAuthzHttp().GetClearRouteCache() || p.GetEnvoyExtAuthzGrpc().GetClearRouteCache()
+		}
+	}
+	return false
 }
 
 // providerAddress returns the cluster and the protocol with which config calls its

@@ -134,7 +134,12 @@ func TestProviderSettings(t *testing.T) {
 	onTCP := tcp + strings.Replace(intended, "name: cart", "name: db", 1)
 	withHeader := edited("Grpc: {", "Http: {includeAdditionalHeadersInCheck: {x-caller: hunter2}, ")
 	hideHeader := []string{"hunter2", redacted}
+	rerouting := edited("9000", "9000, clearRouteCache: true")
+	clearRoute := []string{`"grpcService"`, `"clearRouteCache":true,"grpcService"`}
 	runRuleTests(t, []ruleTest{
+		{name: "clearRouteCache on 1.32", intended: rerouting, loaded: rerouting, want: proved()},
+		{name: "clearRouteCache on 1.33", intended: rerouting, loaded: rerouting, replace: clearRoute, want: proved()},
+		{name: "stale clearRouteCache", intended: intended, loaded: intended, replace: clearRoute, want: different("clear_route_cache")},
 		{name: "hidden header", intended: withHeader, loaded: withHeader, replace: hideHeader, want: proved().noting("were not compared")},
 		{name: "stale header", intended: withHeader, loaded: withHeader, replace: []string{"hunter2", "old"}, want: different("http_service")},
 		{
