@@ -56,7 +56,8 @@ func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 func TestOnlyGroupBeyondLimitIsMixed(t *testing.T) {
 	l := NewLog(eventlog.New(nil))
 	for i := range 503 {
-		l.RecordFailure(&telemetry.Record{UpstreamCluster: strconv.Itoa(i)}, &failures.Failure{Cause: failures.NoEndpoints})
+		record := &telemetry.Record{UpstreamCluster: strconv.Itoa(i)}
+		l.RecordFailure(record, &failures.Failure{Cause: failures.NoEndpoints})
 	}
 	var mixedCounts []uint64
 	for _, group := range l.FailureGroups() {

@@ -216,6 +216,7 @@ func (p portProbe) isOpen(d istio.Object, port uint16) (bool, error) {
 	traffic := policydiff.Traffic{TCP: p.tcp}
 	traffic.Ports = []uint16{port}
 	traffic.DefaultRequest.Port = port
-	change, err := policydiff.FindChangeIn([]policydiff.Traffic{traffic}, p.model, p.denyingAll, d, policydiff.AnyChange)
+	only := []policydiff.Traffic{traffic}
+	change, err := policydiff.FindChangeIn(only, p.model, p.denyingAll, d, policydiff.AnyChange)
 	return change != nil, err
 }
