@@ -124,6 +124,10 @@ linters:
               desc: command packages must not be imported
             - pkg: github.com/gowaypoint/gowaypoint/internal/cli
               desc: command packages must not be imported
+            - pkg: github.com/gowaypoint/gowaypoint/internal/conformance
+              desc: command packages must not be imported
+            - pkg: github.com/gowaypoint/gowaypoint/internal/kube
+              desc: command packages must not be imported
             - pkg: github.com/gowaypoint/gowaypoint/charts
               desc: packaging code must not be imported
         tools: # the proxy, the library and conformance must work without them
