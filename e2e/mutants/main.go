@@ -47,20 +47,22 @@ var packageGroups = map[string][]string{
 	"commands": {"internal/tools/policy/observe", "telemetry/tap", "authz/x/model/mesh"},
 	"verdicts": {
 		"waypoint/config", "internal/tools/policy/lint", "authz/x/model/policydiff", "authz/x/model/solver", "internal/conformance",
-		"internal/tools/cluster/rollout",
+		"authz/x/model/verdict", "internal/tools/cluster/rollout", "internal/tools/cluster/trafficdiff",
 	},
 }
 
 // commandsByPackage maps the directory of a package to those of the packages that
 // test it through a command, for -command.
 var commandsByPackage = map[string][]string{
-	"waypoint/config":                {"waypoint"},
-	"internal/tools/policy/lint":     {"internal/tools/policy/authzcmd", "internal/cli"},
-	"authz/x/model/policydiff":       {"internal/tools/policy/authzcmd", "internal/cli"},
-	"authz/x/model/solver":           {"internal/tools/policy/authzcmd", "internal/cli"},
-	"internal/conformance":           {"internal/cli"},
-	"internal/tools/policy/observe":  {"internal/tools/policy/authzcmd"},
-	"internal/tools/cluster/rollout": {"internal/cli"},
+	"waypoint/config":                    {"waypoint"},
+	"internal/tools/policy/lint":         {"internal/tools/policy/authzcmd", "internal/cli"},
+	"authz/x/model/policydiff":           {"internal/tools/policy/authzcmd", "internal/cli"},
+	"authz/x/model/solver":               {"internal/tools/policy/authzcmd", "internal/cli"},
+	"authz/x/model/verdict":              {"internal/conformance", "internal/tools/cluster/rollout", "internal/cli"},
+	"internal/conformance":               {"internal/cli"},
+	"internal/tools/policy/observe":      {"internal/tools/policy/authzcmd"},
+	"internal/tools/cluster/rollout":     {"internal/cli"},
+	"internal/tools/cluster/trafficdiff": {"internal/tools/cluster/rollout", "internal/cli"},
 }
 
 // lineNumberRegexp matches the line number in a mutation's description, which
