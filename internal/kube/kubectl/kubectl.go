@@ -183,6 +183,10 @@ var forbiddenPattern = regexp.MustCompile(`cannot (\w+) resource \\?"([^"\\]+)`)
 // final message once for each attempt.
 var logLinePattern = regexp.MustCompile(`(?m)^[EWI]\d{4} \d\d:.*$`)
 
+// notJSONPattern matches kubectl's whole message for a server that does not
+// respond with JSON, such as the demo on kubectl's default port.
+var notJSONPattern = regexp.MustCompile(`^error: invalid character '.+' looking for beginning of value$`)
+
 // commandError returns the error for a failed kubectl invocation. It does not
 // wrap an exit error, because kubectl's exit code must not become the exit code
 // of this process.
@@ -194,6 +198,10 @@ func (c Command) commandError(args []string, err error, stderr *bytes.Buffer) er
 		strings.TrimSpace(stderr.String()))
 	if text == "" {
 		text = fmt.Sprint(err)
+	}
+	if notJSONPattern.MatchString(text) {
+		text = "the response is not from a Kubernetes API server: select a cluster with --context or --kubeconfig " +
+			"(without a context, kubectl connects to localhost:8080)"
 	}
 	text = c.CommandLine(args...) + ": " + text
 	if m := forbiddenPattern.FindStringSubmatch(text); m != nil {

@@ -94,6 +94,25 @@ func TestRunReportsKubectlErrors(t *testing.T) {
 	}
 }
 
+// TestRunExplainsServerThatIsNoCluster covers a user without a context, whose
+// kubectl reaches the demo on port 8080.
+func TestRunExplainsServerThatIsNoCluster(t *testing.T) {
+	const notJSON = "invalid character 'H' looking for beginning of value"
+	const plugin = "error: getting credentials: decoding stdout: " + notJSON
+	for stderr, want := range map[string]string{
+		"E0102 03:04:05.678 9 memcache.go:265] " + notJSON + "\nerror: " + notJSON: "the response is not from a " +
+			"Kubernetes API server: select a cluster with --context or --kubeconfig " +
+			"(without a context, kubectl connects to localhost:8080)",
+		plugin: plugin,
+	} {
+		installFakeKubectl(t, `echo "`+stderr+`" >&2; exit 1`)
+		_, err := DefaultCommand.Run(t.Context(), "", "get", "pods")
+		if want = "kubectl get pods: " + want; err == nil || err.Error() != want {
+			t.Errorf("Run() error = %q, want %q", err, want)
+		}
+	}
+}
+
 func TestMissingKubectlGivesInstallHint(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	_, runErr := DefaultCommand.Run(t.Context(), "", "version")
