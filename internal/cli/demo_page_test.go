@@ -25,12 +25,24 @@ func findInPage(t *testing.T, page, pattern string) []string {
 	return m[1:]
 }
 
-// TestDemoPageShowsTimeoutsAndRetries verifies that these examples of the demo's page
-// give the output that it shows.
-func TestDemoPageShowsTimeoutsAndRetries(t *testing.T) {
-	page := testutil.ReadFile(t, demoPage)
+// retryingRoute gives /delay a timeout, and retries other requests twice after a 503.
+const retryingRoute = `apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {name: cart, namespace: shop}
+spec:
+  hosts: [cart]
+  http:
+  - match: [{uri: {prefix: /delay}}]
+    timeout: 1s
+    route: [{destination: {host: cart}}]
+  - retries: {attempts: 2, retryOn: "503"}
+    route: [{destination: {host: cart}}]
+`
+
+// TestDemoShowsTimeoutsAndRetries verifies that the demo applies a route to the user's
+// own backend, and shows the result in its output, its access log and its traces.
+func TestDemoShowsTimeoutsAndRetries(t *testing.T) {
 	var attempts atomic.Int32
-	// The backend stands in for go-httpbin.
 	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/delay/3":
@@ -42,23 +54,21 @@ func TestDemoPageShowsTimeoutsAndRetries(t *testing.T) {
 	}))
 	t.Cleanup(backend.Close)
 	t.Chdir(t.TempDir())
-	testutil.WriteFile(t, "retries.yaml", findInPage(t, page, "(?s)`retries.yaml`:\n\n```yaml\n(.*?)```")[0])
-	command := findInPage(t, page, `^waypoint (demo -f retries.yaml .*)$`)[0]
-	command = strings.Replace(command, "localhost:3000", backend.Listener.Addr().String(), 1)
-	out := startCommand(t, strings.Fields(command)...)
+	testutil.WriteFile(t, "retries.yaml", retryingRoute)
+	out := startCommand(t, "demo", "-f", "retries.yaml", "--backend", "cart="+backend.Listener.Addr().String(),
+		"--access-log", "access.log")
 
-	for _, path := range []string{"/delay/3", "/status/503"} {
-		status := findInPage(t, page, `^curl -i http://127.0.0.1:8080`+path+` +# (.*)$`)[0]
-		checkHTTPStatus(t, "GET", bannerWords(t, out, "listen")[0]+path, status)
-		// Leave out the time, the duration and the pod's address.
-		for _, text := range findInPage(t, page, `(GET cart:80`+path+` .*\))  \S+\n +.*\) (\w+ .*)\n +(.*)$`) {
-			out.WaitFor(t, text)
-		}
-	}
+	address := bannerWords(t, out, "listen")[0]
+	checkHTTPStatus(t, "GET", address+"/delay/3", "504 Gateway Timeout")
+	out.WaitFor(t, "GET cart:80/delay/3  → 504  response_timeout (UT)")
+	out.WaitFor(t, "did not respond within 1s (timeout in VirtualService cart.shop)")
+	checkHTTPStatus(t, "GET", address+"/status/503", "503 Service Unavailable")
+	out.WaitFor(t, "GET cart:80/status/503  → 503  via_upstream (URX)")
+	out.WaitFor(t, "responded with status 503")
 	if got := attempts.Load(); got != 3 {
 		t.Errorf("the backend received the failing request %d times, want 3", got)
 	}
-	for _, want := range findInPage(t, page, "`access.log` now has one with `(.*?)` and one with `(.*?)`") {
+	for _, want := range []string{`"flags":"UT"`, `"flags":"URX"`} {
 		testutil.Eventually(t, "an entry in the access log", func() error {
 			if log := testutil.ReadFile(t, "access.log"); !strings.Contains(log, want) {
 				return fmt.Errorf("access.log = %q, want it to contain %s", log, want)
@@ -66,8 +76,7 @@ func TestDemoPageShowsTimeoutsAndRetries(t *testing.T) {
 			return nil
 		})
 	}
-	search := findInPage(t, page, `^curl -s 'http://127.0.0.1:15411/traces(.*)' +# (.*)$`)
-	awaitText(t, bannerWords(t, out, "traces")[0]+search[0], search[1])
+	awaitText(t, bannerWords(t, out, "traces")[0]+"?q=/delay/3", "response_flags: UT")
 }
 
 // TestDemoPageRunsMatrix verifies that the conformance example of the demo's page gives
