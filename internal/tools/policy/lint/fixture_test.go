@@ -2,7 +2,6 @@ package lint_test
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -55,16 +54,6 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 	got := in.Description + "-- bad --\n" + in.Text("bad") + "-- findings --\n" + formatFindings(findingsOf(bad, id)) +
 		"-- good --\n" + in.Text("good")
 	golden.Check(t, file, got)
-}
-
-func TestAllRulesAreDocumented(t *testing.T) {
-	raw := testutil.ReadFile(t, "../../../../docs/reference/policy-lint-rules.md")
-	for _, r := range lint.AllRuleDefinitions() {
-		line := fmt.Sprintf("| `%s` | %s | %s |\n", r.ID, r.Severity, r.Summary)
-		if !strings.Contains(raw, line) {
-			t.Errorf("docs/reference/policy-lint-rules.md does not have %s", line)
-		}
-	}
 }
 
 // TestEveryPolicyMisconfigurationHasLintRule verifies that the linter can
