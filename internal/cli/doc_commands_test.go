@@ -47,6 +47,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"make image", "release/image_test.go"},
 	{"make build", "make e2e; release/readme_test.go, in a fresh clone"},
 	{"make test", "CI"},
+	{"make newest-istio ", ".github/workflows/istio.yaml"},
 	{"make fixture ", "make e2e, with all fixtures"},
 	{"cd e2e && go build -o /tmp/bench ", "make bench"},
 }
