@@ -73,6 +73,7 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 			counts["diff"]++
 		}
 		// These commands assume that policies are enforced, which settles some cases.
+		// The evaluator's decision for those is that of the newest release, so they name it.
 		isOpen := cc.wantDecision == "DEPENDS"
 		if isOpen {
 			cc.wantDecision = cc.testedDecision
@@ -225,7 +226,8 @@ func (cc *subcommandConsistencyCase) checkTestSubcommandAgrees() {
 			"name": "it", "for": cc.generatedRequest.TargetResource, "from": from, "to": to, "expect": expect,
 		}}})
 		testutil.NoError(cc.t, err)
-		out, code := runForStdout(cc.t, "test", "-f", cc.meshFile, cc.writeInputFile("cases.yaml", string(cases)))
+		out, code := runForStdout(cc.t, "test", "--istio", istio.Newest.String(), "-f", cc.meshFile,
+			cc.writeInputFile("cases.yaml", string(cases)))
 		if passed := code == exitOK; passed != (strings.EqualFold(expect, cc.wantDecision)) || code == exitError {
 			cc.failWithDecisionMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
 		}
@@ -256,7 +258,7 @@ func (cc *subcommandConsistencyCase) checkReplaySubcommandAgrees() bool {
 	}
 	log, err := json.Marshal(line)
 	testutil.NoError(cc.t, err)
-	out, code := runForStdout(cc.t, "replay", "-o", "json", "-f", cc.meshFile,
+	out, code := runForStdout(cc.t, "replay", "--istio", istio.Newest.String(), "-o", "json", "-f", cc.meshFile,
 		cc.writeInputFile("access.log", string(log)))
 	if code == exitDenied && strings.Contains(out, "for which the input has no waypoint") {
 		return false // the line is from a waypoint, which contradicts this mesh
