@@ -114,10 +114,18 @@ func (p *predictionTest) run() {
 	base := readCorrectMeshes(t)["jwt"].parent
 	repository, m := p.start(base.manifests("manifests"), predictedManifests(base.value("jwks")), base.manifests("generated"))
 	random := rand.New(rand.NewPCG(1, 2))
-	for i := range 30 * len(predictedPolicies) {
+	add := func(service string) {
 		r := generateRequest(random, m, base.value("token"))
-		r.service = fmt.Sprint("service-", i%len(predictedPolicies))
+		r.service = service
 		p.requests = append(p.requests, r)
+	}
+	others := len(predictedPolicies) - 1
+	for i := range 30 * others {
+		add(fmt.Sprint("service-", i%others))
+	}
+	// Only a few of these come from a gateway's visitor, so there are more of them.
+	for range 60 {
+		add(publicService)
 	}
 	p.send(m)
 	p.checkSettingsMatter()

@@ -15,8 +15,8 @@ func leftoverDenial(name string) string {
 }
 
 func cartLogLine(method, path string) string {
-	return fmt.Sprintf(`{"method":%q,"path":%q,"code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","principal":"spiffe://cluster.local/ns/web/sa/front"}`+"\n",
-		method, path)
+	return fmt.Sprintf(`{"method":%q,"path":%q,"code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local",`+
+		`"principal":"spiffe://cluster.local/ns/web/sa/front"}`+"\n", method, path)
 }
 
 const dependsOnRelease = "the decision depends on the patch release of Istio"
