@@ -123,8 +123,7 @@ func (p *predictionTest) run() {
 	for i := range 30 * others {
 		add(fmt.Sprint("service-", i%others))
 	}
-	// Only a few of these come from a gateway's visitor, so there are more of them.
-	for range 60 {
+	for range 30 {
 		add(publicService)
 	}
 	p.send(m)
