@@ -18,7 +18,7 @@ func TestReplayFailsForTruncatedLog(t *testing.T) {
 		testutil.NoError(t, w.Close())
 		return b.String()
 	}
-	line := cartLogLine("GET", "/cart/1")
+	line := cartLogLine("/cart/1")
 	array := "[\n" + line + "," + line + "]\n"
 	table := "method,path,response_code,upstream_cluster\n"
 	for i := range 3 {

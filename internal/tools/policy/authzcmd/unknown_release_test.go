@@ -14,9 +14,9 @@ func leftoverDenial(name string) string {
 	return policyYAML(name, cartSelector+", action: DENY, rules: [{to: [{operation: {paths: ['/debug/*']}}]}]")
 }
 
-func cartLogLine(method, path string) string {
-	return fmt.Sprintf(`{"method":%q,"path":%q,"code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local",`+
-		`"principal":"spiffe://cluster.local/ns/web/sa/front"}`+"\n", method, path)
+func cartLogLine(path string) string {
+	return fmt.Sprintf(`{"method":"GET","path":%q,"code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local",`+
+		`"principal":"spiffe://cluster.local/ns/web/sa/front"}`+"\n", path)
 }
 
 const dependsOnRelease = "the decision depends on the patch release of Istio"
@@ -65,7 +65,7 @@ func TestHintsAskForRelease(t *testing.T) {
 	testutil.WriteFile(t, "a.yaml", ambientMesh())
 	testutil.WriteFile(t, "b.yaml", ambientMesh()+leftoverDenial("p"))
 	testutil.WriteFile(t, "cases.yaml", "cases: [{name: closed, for: shop/cart, from: web/front, to: GET /debug/vars, expect: deny}]")
-	testutil.WriteFile(t, "log", strings.Replace(cartLogLine("GET", "/"), "inbound-vip", "outbound", 1))
+	testutil.WriteFile(t, "log", strings.Replace(cartLogLine("/"), "inbound-vip", "outbound", 1))
 	version := regexp.MustCompile(`istio:? 1\.\d`)
 	for _, command := range []string{
 		"check b.yaml --for shop/cart --source web/front",
@@ -148,7 +148,7 @@ func TestAddressesAtOlderEnvoyWaypoint(t *testing.T) {
 	runCommandCases(t, all)
 
 	mesh := tempFile(t, "m.yaml", envoy+policyYAML("p", cartTargetRef+", rules: [{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]"))
-	log := tempFile(t, "log", strings.Replace(cartLogLine("GET", "/"), "{", `{"downstream_direct_remote_address":"10.1.2.3:4567",`, 1))
+	log := tempFile(t, "log", strings.Replace(cartLogLine("/"), "{", `{"downstream_direct_remote_address":"10.1.2.3:4567",`, 1))
 	expectAuthzOutput(t, exitDenied, "DENIED -> ALLOWED", "replay", "-f", mesh, "--istio", "1.31.2", log)
 	if warning := runForStderr("check", mesh, "--source", "web/front", "--istio", "1.31.2"); !strings.Contains(warning, "gowaypoint may allow") {
 		t.Errorf("check does not say that gowaypoint may allow the request:\n%s", warning)
@@ -223,7 +223,7 @@ func TestSuggestTriesEveryPatchRelease(t *testing.T) {
 	files := map[string]string{
 		"m.yaml": ambientMesh() + serviceYAML("idle", "") + policyYAML("nothing", "selector: {matchLabels: {app: idle}}, action: DENY, "+
 			"rules: [{to: [{operation: {paths: ['/debug/*']}}]}]"),
-		"log": strings.Replace(cartLogLine("GET", "/"), "inbound-vip", "outbound", 1),
+		"log": strings.Replace(cartLogLine("/"), "inbound-vip", "outbound", 1),
 	}
 	runCommandCases(t, []commandCase{
 		{"no version", files, suggest, exitOK, "Service/shop/idle stays open to every client in some patch releases"},
