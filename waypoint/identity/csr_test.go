@@ -328,7 +328,8 @@ func TestCSRRejectsInvalidResponses(t *testing.T) {
 
 // TestMeshCRLAppliesToCAAndFileSources verifies that the revocation lists that
 // istiod distributes, including later updates, apply whether the certificate is
-// issued by the CA or mounted.
+// issued by the CA or mounted. It follows the advice of waypoint status, which is
+// to renew an expired list without a restart.
 func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 	t.Parallel()
 	ca, fromCA := startCA(t)
@@ -344,14 +345,23 @@ func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 		InsecureSkipVerify: true,
 	}
 	for name, cfg := range map[string]SourceConfig{"CA": fromCA, "files": fromFiles} {
-		writeFile(t, ca.ca.issueCRL(t), cfg.RootDir, istiodCRLFile)
+		writeFile(t, ca.ca.issueCRLUntil(t, time.Now().Add(-time.Minute)), cfg.RootDir, istiodCRLFile)
 		store := runSource(t, cfg)
 		testutil.WaitFor(t, name+": certificate", func() bool {
 			return store.Ready(WorkloadSecret) && store.Ready(TrustBundleSecretName)
 		})
 		server := newHBONEServerContext(t, store)
 		_, _, err, _ := runHandshake(t, server.Config(), client)
-		wantError(t, err, "")
+		if _, ok := errors.AsType[*NoCurrentCRLError](err); !ok {
+			t.Errorf("%s: with an expired list, the handshake returned %v, want a NoCurrentCRLError", name, err)
+		}
+
+		writeFile(t, ca.ca.issueCRL(t), cfg.RootDir, istiodCRLFile)
+		testutil.WaitFor(t, name+": a handshake after the renewal", func() bool {
+			_, _, err, _ := runHandshake(t, server.Config(), client)
+			return err == nil
+		})
+
 		writeFile(t, ca.ca.issueCRL(t, testutil.Must(parseCertificates(chain))[0].SerialNumber),
 			cfg.RootDir, istiodCRLFile)
 		testutil.WaitFor(t, name+": refusal of the revoked certificate", func() bool {

@@ -87,10 +87,16 @@ func (ca *testCA) issue(t testing.TB, l leafSpec) (chain, key []byte) {
 
 func (ca *testCA) issueCRL(t testing.TB, revoked ...*big.Int) []byte {
 	t.Helper()
+	return ca.issueCRLUntil(t, time.Now().Add(time.Hour), revoked...)
+}
+
+// issueCRLUntil is like issueCRL, but the list expires at nextUpdate.
+func (ca *testCA) issueCRLUntil(t testing.TB, nextUpdate time.Time, revoked ...*big.Int) []byte {
+	t.Helper()
 	tmpl := &x509.RevocationList{
 		Number:     big.NewInt(1),
-		ThisUpdate: time.Now().Add(-time.Minute),
-		NextUpdate: time.Now().Add(time.Hour),
+		ThisUpdate: nextUpdate.Add(-time.Hour - time.Minute),
+		NextUpdate: nextUpdate,
 	}
 	for _, s := range revoked {
 		tmpl.RevokedCertificateEntries = append(tmpl.RevokedCertificateEntries,
