@@ -183,9 +183,11 @@ var forbiddenPattern = regexp.MustCompile(`cannot (\w+) resource \\?"([^"\\]+)`)
 // final message once for each attempt.
 var logLinePattern = regexp.MustCompile(`(?m)^[EWI]\d{4} \d\d:.*$`)
 
-// notJSONPattern matches kubectl's whole message for a server that does not
-// respond with JSON, such as the demo on kubectl's default port.
-var notJSONPattern = regexp.MustCompile(`^error: invalid character '.+' looking for beginning of value$`)
+// notKubernetesPattern matches kubectl's whole message for a server that does not
+// respond with JSON, or that denies the request as a mesh proxy does. The demo,
+// which listens on kubectl's default port, does one or the other.
+var notKubernetesPattern = regexp.MustCompile(
+	`^(error: invalid character '.+' looking for beginning of value|Error from server \(Forbidden\): RBAC: access denied)$`)
 
 // commandError returns the error for a failed kubectl invocation. It does not
 // wrap an exit error, because kubectl's exit code must not become the exit code
@@ -199,7 +201,7 @@ func (c Command) commandError(args []string, err error, stderr *bytes.Buffer) er
 	if text == "" {
 		text = fmt.Sprint(err)
 	}
-	if notJSONPattern.MatchString(text) {
+	if notKubernetesPattern.MatchString(text) {
 		text = "the response is not from a Kubernetes API server: select a cluster with --context or --kubeconfig " +
 			"(without a context, kubectl connects to localhost:8080)"
 	}
