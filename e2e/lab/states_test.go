@@ -52,8 +52,10 @@ canary() {
 }
 declare_port() { k patch service cart -p '{"spec":{"ports":[{"port":80,"name":"'$1'"}]}}'; }
 read_only() { policy read "$(on Service cart), $GET"; }
+# istiod writes a route's status only if the route belongs to its revision.
 route() {
-	object gateway.networking.k8s.io/v1 HTTPRoute route \
+	revision=$(k get gateway waypoint -o jsonpath='{.metadata.labels.istio\.io/rev}')
+	LABELS=${revision:+, istio.io/rev: $revision} object gateway.networking.k8s.io/v1 HTTPRoute route \
 		"parentRefs: [{kind: Service, group: '', name: cart}], rules: [{backendRefs: [{name: $1, port: 80}]}]"
 }
 # A sync applies the unchanged policy after the move.
