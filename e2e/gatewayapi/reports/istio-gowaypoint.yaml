@@ -15,7 +15,6 @@ TestEastWestGatewaySidecarAutoPassthrough: passes
 TestEastWestGatewayTLSRoute: passes
 TestEastWestServerFirst: passes
 TestIngress: passes
-TestIngressL7CrossCluster: skips
 TestIngressTCP: skips
 TestIngressTLS: passes
 TestIngressTLSPassthrough: skips
