@@ -134,9 +134,6 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		sc := newServerConn(&memConn{unreadInput: in}, Options{})
 		stdReader := bufio.NewReader(bytes.NewReader(in))
-		if bytes.HasPrefix(in, []byte("\r\n")) {
-			return // net/http does not skip the empty line
-		}
 		for {
 			s, err := sc.WaitForNextRequest()
 			if err != nil {
@@ -151,6 +148,10 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 				// net/http requires a valid URL, while this package, like
 				// Envoy, requires only visible ASCII.
 				return
+			}
+			// RFC 9112 allows an empty line before any request, but ReadRequest does not skip it.
+			if next, _ := stdReader.Peek(len(crlf)); bytes.Equal(next, crlf) {
+				testutil.Must(stdReader.Discard(len(crlf)))
 			}
 			r, err := http.ReadRequest(stdReader)
 			if err != nil {
