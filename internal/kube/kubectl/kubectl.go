@@ -183,11 +183,16 @@ var forbiddenPattern = regexp.MustCompile(`cannot (\w+) resource \\?"([^"\\]+)`)
 // final message once for each attempt.
 var logLinePattern = regexp.MustCompile(`(?m)^[EWI]\d{4} \d\d:.*$`)
 
-// notKubernetesPattern matches kubectl's whole message for a server that does not
-// respond with JSON, or that denies the request as a mesh proxy does. The demo,
-// which listens on kubectl's default port, does one or the other.
-var notKubernetesPattern = regexp.MustCompile(
-	`^(error: invalid character '.+' looking for beginning of value|Error from server \(Forbidden\): RBAC: access denied)$`)
+// notJSONPattern matches kubectl's whole message for a server that does not
+// respond with JSON, such as the demo on kubectl's default port.
+var notJSONPattern = regexp.MustCompile(`^error: invalid character '.+' looking for beginning of value$`)
+
+// proxyDenial is kubectl's whole message if the demo denies its request, or if an
+// Istio gateway in front of the API server does.
+const proxyDenial = "Error from server (Forbidden): RBAC: access denied"
+
+const notKubernetes = "the response is not from a Kubernetes API server: select a cluster with --context or --kubeconfig " +
+	"(without a context, kubectl connects to localhost:8080)"
 
 // commandError returns the error for a failed kubectl invocation. It does not
 // wrap an exit error, because kubectl's exit code must not become the exit code
@@ -201,9 +206,12 @@ func (c Command) commandError(args []string, err error, stderr *bytes.Buffer) er
 	if text == "" {
 		text = fmt.Sprint(err)
 	}
-	if notKubernetesPattern.MatchString(text) {
-		text = "the response is not from a Kubernetes API server: select a cluster with --context or --kubeconfig " +
-			"(without a context, kubectl connects to localhost:8080)"
+	switch {
+	case notJSONPattern.MatchString(text):
+		text = notKubernetes
+	case text == proxyDenial:
+		// Behind a gateway, the denial itself is the cause.
+		text += "; " + notKubernetes
 	}
 	text = c.CommandLine(args...) + ": " + text
 	if m := forbiddenPattern.FindStringSubmatch(text); m != nil {

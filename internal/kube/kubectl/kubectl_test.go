@@ -99,11 +99,12 @@ func TestRunReportsKubectlErrors(t *testing.T) {
 func TestRunExplainsServerThatIsNoCluster(t *testing.T) {
 	const notJSON = "invalid character 'H' looking for beginning of value"
 	const plugin = "error: getting credentials: decoding stdout: " + notJSON
+	const denied = "Error from server (Forbidden): RBAC: access denied"
 	const advice = "the response is not from a Kubernetes API server: select a cluster with --context or --kubeconfig " +
 		"(without a context, kubectl connects to localhost:8080)"
 	for stderr, want := range map[string]string{
 		"E0102 03:04:05.678 9 memcache.go:265] " + notJSON + "\nerror: " + notJSON: advice,
-		"Error from server (Forbidden): RBAC: access denied":                       advice,
+		denied: denied + "; " + advice,
 		plugin: plugin,
 	} {
 		installFakeKubectl(t, `echo "`+stderr+`" >&2; exit 1`)
