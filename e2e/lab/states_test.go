@@ -54,7 +54,7 @@ declare_port() { k patch service cart -p '{"spec":{"ports":[{"port":80,"name":"'
 read_only() { policy read "$(on Service cart), $GET"; }
 # istiod writes a route's status only if the route belongs to its revision.
 route() {
-	revision=$(k get gateway waypoint -o jsonpath='{.metadata.labels.istio\.io/rev}')
+	revision=${2:-$(k get gateway waypoint -o jsonpath='{.metadata.labels.istio\.io/rev}')}
 	LABELS=${revision:+, istio.io/rev: $revision} object gateway.networking.k8s.io/v1 HTTPRoute route \
 		"parentRefs: [{kind: Service, group: '', name: cart}], rules: [{backendRefs: [{name: $1, port: 80}]}]"
 }
@@ -370,6 +370,13 @@ var statusStates = []meshState{
 		command: "waypoint status -n states second",
 	},
 	{name: "route to a missing Service", setup: "read_only; route gone", before: "500 403", exit: 1, output: "BackendNotFound"},
+	{name: "route to the Service itself", setup: "read_only; route cart", before: enforced, output: "is healthy"},
+	{
+		name:   "route of another revision",
+		setup:  "read_only; route gone other",
+		before: enforced,
+		output: "not checked: whether HTTPRoute route",
+	},
 	{
 		name:   "tokens verified by a selector",
 		before: "403 403",

@@ -113,7 +113,9 @@ func TestStatusOfCluster(t *testing.T) {
 	loaded := `{"ns[shop]-policy[a]-rule[0]":{}}`
 	dry := strings.Replace(gatewayPolicy("a", onlyGET, "waypoint"), `"shop"`, `"shop","annotations":{"istio.io/dry-run":"true"}`, 1)
 	route := func(parent string) string {
-		return objectJSON(gatewayAPI, "HTTPRoute", "r", `"parentRefs":[{"group":"","kind":"Service","name":"`+parent+`"}]`)
+		ref := `{"group":"","kind":"Service","name":"` + parent + `"}`
+		return strings.TrimSuffix(objectJSON(gatewayAPI, "HTTPRoute", "r", `"parentRefs":[`+ref+`]`), "}") +
+			`,"status":{"parents":[{"parentRef":` + ref + `,"conditions":[{"type":"Accepted","status":"True"}]}]}}`
 	}
 	insert := func(name string) string {
 		return `{"applyTo":"HTTP_FILTER","patch":{"operation":"INSERT_FIRST","value":{"name":"` + name + `"}}}`

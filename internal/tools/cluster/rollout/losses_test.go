@@ -205,6 +205,14 @@ func TestStatusChecksOtherKinds(t *testing.T) {
 			`{"parentRef":{"kind":"Service","name":"cart"},"conditions":[` + condition + `]}]}}`
 	}
 	const unresolved = `{"type":"ResolvedRefs","status":"False","reason":"BackendNotFound"}`
+	editedRoute := func(condition, observedGeneration string) string {
+		condition = strings.Replace(condition, "{", `{"observedGeneration":`+observedGeneration+",", 1)
+		return strings.Replace(route("", condition), `"metadata":{`, `"metadata":{"generation":2,`, 1)
+	}
+	const (
+		accepted   = `{"type":"Accepted","status":"True"}`
+		notChecked = "not checked: whether GRPCRoute r of Service shop/cart is accepted"
+	)
 	sendsTo := func(rule string) string {
 		return objectJSON(networking, "VirtualService", "v", `"hosts":["cart"],"http":[{`+rule+`}]`) + "\n"
 	}
@@ -232,7 +240,13 @@ func TestStatusChecksOtherKinds(t *testing.T) {
 			failure: "waypoints ignore selectors",
 		},
 		{name: "a deleted Gateway among the targets", objects: gatewayPolicy("a", onlyGET, "waypoint", "gone")},
-		{name: "accepted route", objects: route("", `{"type":"Accepted","status":"True"}`)},
+		{name: "accepted route", objects: route("", accepted)},
+		{name: "route without a status", objects: objectJSON(gatewayAPI, "GRPCRoute", "r", cartParent), warning: notChecked},
+		{name: "status for another parent only", objects: route("", ""), warning: notChecked},
+		{name: "accepted before an edit", objects: editedRoute(accepted, "1"), warning: notChecked},
+		{name: "accepted after an edit", objects: editedRoute(accepted, "2")},
+		{name: "missing backend before an edit", objects: editedRoute(unresolved, "1"), warning: notChecked},
+		{name: "missing backend after an edit", objects: editedRoute(unresolved, "2"), failure: "BackendNotFound"},
 		{name: "rejected route", objects: route("", `{"type":"Accepted","status":"False"}`), failure: "GRPCRoute r of Service shop/cart does not work"},
 		{name: "missing backend", objects: route("", unresolved), failure: "BackendNotFound"},
 		{name: "missing backend without weight", objects: route(`,"rules":[{"backendRefs":[{"weight":0}]}]`, unresolved), warning: "BackendNotFound"},

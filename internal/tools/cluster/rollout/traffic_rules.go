@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -95,9 +96,10 @@ func (c *policyChecker) checkRoutes() {
 	}
 	for _, d := range c.destinations {
 		for _, o := range c.cluster.rulesFor(d) {
-			if o.Kind == "VirtualService" {
+			switch {
+			case o.Kind == "VirtualService":
 				c.checkVirtualService(&o)
-			} else {
+			case o.hasParent(d):
 				c.checkRouteConditions(&o, d)
 			}
 		}
@@ -107,24 +109,51 @@ func (c *policyChecker) checkRoutes() {
 // checkRouteConditions reports what istiod has found wrong with the Gateway API
 // route o for its parent d.
 func (c *policyChecker) checkRouteConditions(o *kubeObject, d istio.Object) {
-	for _, parent := range listAt(o.decode(), "status", "parents") {
+	name := fmt.Sprintf("%s of %s", c.report.describe(o), d)
+
+	conditions := o.currentRouteConditions(d)
+	if len(conditions) == 0 {
+		// Every istiod applies a route that names no revision, but only the
+		// namespace's revision or the default one writes its status. A revision
+		// label is no remedy, because the route would be lost in the next upgrade.
+		c.report.addNotChecked("route", "whether "+name+" is accepted and its backends exist",
+			errors.New("istiod has not written its status, because it has just changed or is outside istiod's revision"))
+		return
+	}
+
+	for _, condition := range conditions {
+		kind := stringAt(condition, "type")
+		isRequired := kind == "Accepted" || kind == "ResolvedRefs"
+		if !isRequired || stringAt(condition, "status") != "False" {
+			continue
+		}
+		result := Failed
+		if kind == "ResolvedRefs" && strings.Contains(o.specJSON(), `"weight":0`) {
+			result = Warning // the backend may be one that gets no requests
+		}
+		c.report.addCheck("route", result, fmt.Sprintf("%s does not work: %s: %s", name,
+			stringAt(condition, "reason"), stringAt(condition, "message")), "Correct the route, or create its backend.")
+	}
+}
+
+// currentRouteConditions returns the status conditions of the Gateway API route o
+// for its parent d. It omits those that describe an earlier version of the route.
+func (o *kubeObject) currentRouteConditions(d istio.Object) (current []any) {
+	route := o.decode()
+	generation, _ := lookupPath(route, "metadata", "generation").(float64)
+
+	for _, parent := range listAt(route, "status", "parents") {
 		if o.parent(lookupPath(parent, "parentRef")) != d {
 			continue
 		}
 		for _, condition := range listAt(parent, "conditions") {
-			kind := stringAt(condition, "type")
-			isRequired := kind == "Accepted" || kind == "ResolvedRefs"
-			if !isRequired || stringAt(condition, "status") != "False" {
-				continue
+			observed, _ := lookupPath(condition, "observedGeneration").(float64)
+			if observed >= generation {
+				current = append(current, condition)
 			}
-			result := Failed
-			if kind == "ResolvedRefs" && strings.Contains(o.specJSON(), `"weight":0`) {
-				result = Warning // the backend may be one that gets no requests
-			}
-			c.report.addCheck("route", result, fmt.Sprintf("%s of %s does not work: %s: %s", c.report.describe(o), d,
-				stringAt(condition, "reason"), stringAt(condition, "message")), "Correct the route, or create its backend.")
 		}
 	}
+	return current
 }
 
 // checkVirtualService reports the destinations of o that have no endpoints. That
