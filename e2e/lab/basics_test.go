@@ -222,6 +222,11 @@ spec:
 		}
 		return nil
 	})
+	if mt.release != "" {
+		// This istiod is not the default revision, so it writes no status for the route.
+		cli := &waypointCLIRunner{meshTest: mt}
+		cli.run(ctx, t, "waypoint status -n default", "0", "not checked: whether HTTPRoute by-header", "default revision")
+	}
 	mt.deleteManifests(ctx, t, rules)
 	mt.deleteManifests(ctx, t, services)
 	testutil.Within(t, 30*time.Second, func() error {

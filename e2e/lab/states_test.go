@@ -372,6 +372,13 @@ var statusStates = []meshState{
 	{name: "route to a missing Service", setup: "read_only; route gone", before: "500 403", exit: 1, output: "BackendNotFound"},
 	{name: "route to the Service itself", setup: "read_only; route cart", before: enforced, output: "is healthy"},
 	{
+		name:   "route whose parent lacks its group",
+		before: enforced,
+		output: `must be "" for a Service`,
+		setup: `read_only; object gateway.networking.k8s.io/v1 HTTPRoute route \
+			"parentRefs: [{kind: Service, name: cart}], rules: [{backendRefs: [{name: gone, port: 80}]}]"`,
+	},
+	{
 		name:   "route of another revision",
 		setup:  "read_only; route gone other",
 		before: enforced,

@@ -89,6 +89,9 @@ func (r *StatusReport) addNotChecked(name, what string, err error) {
 	r.NotChecked++
 }
 
+// setLastHint replaces the hint of the check that was added last.
+func (r *StatusReport) setLastHint(hint string) { r.Checks[len(r.Checks)-1].Hint = hint }
+
 func (r *StatusReport) waypoint() waypointRef { return waypointRef{r.Namespace, r.Gateway} }
 
 // Status checks whether a waypoint works as the labels and policies specify,
@@ -199,7 +202,7 @@ func (r *StatusReport) listOtherWaypoints(sn *Snapshot) {
 			}
 			seen[w] = true
 			r.addNotChecked("gateway", "waypoint "+w.String(), errors.New(describeObject(&o)+" uses it"))
-			r.Checks[len(r.Checks)-1].Hint = fmt.Sprintf("Check it with: waypoint status -n %s %s", w.namespace, w.name)
+			r.setLastHint(fmt.Sprintf("Check it with: waypoint status -n %s %s", w.namespace, w.name))
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (c *policyChecker) checkStray(
 		r.identifyLastCheck(failureID{problem: outsideWaypoint, object: o.destination()})
 	case err != nil:
 		r.addNotChecked("account", claim+", which may matter", err)
-		r.Checks[len(r.Checks)-1].Hint = hint
+		r.setLastHint(hint)
 	default:
 		r.addCheck("account", Warning, claim, hint)
 	}

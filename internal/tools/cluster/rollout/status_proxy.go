@@ -326,7 +326,7 @@ func (r *StatusReport) checkProxy(p *proxyStatus) {
 	case p.topSnapshot == nil:
 		r.addNotChecked("proxy", "the configuration errors and failures of "+pod,
 			errors.New("it runs Envoy "+p.version))
-		r.Checks[len(r.Checks)-1].Hint = "Check it with: istioctl proxy-status"
+		r.setLastHint("Check it with: istioctl proxy-status")
 	case p.topSnapshot.NotReadyReason != "":
 		r.addCheck("proxy", failure,
 			pod+" runs gowaypoint "+p.version+" and is not ready: "+p.topSnapshot.NotReadyReason, r.kubectlLogsHint(p))

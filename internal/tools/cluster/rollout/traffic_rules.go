@@ -106,6 +106,9 @@ func (c *policyChecker) checkRoutes() {
 	}
 }
 
+const missingRouteStatusHint = `If this persists, check the group in the route's parentRefs, which must be "" for a Service. ` +
+	"An istiod that is not the default revision may write no status; in that case, check the route yourself."
+
 // checkRouteConditions reports what istiod has found wrong with the Gateway API
 // route o for its parent d.
 func (c *policyChecker) checkRouteConditions(o *kubeObject, d istio.Object) {
@@ -113,11 +116,12 @@ func (c *policyChecker) checkRouteConditions(o *kubeObject, d istio.Object) {
 
 	conditions := o.currentRouteConditions(d)
 	if len(conditions) == 0 {
-		// Every istiod applies a route that names no revision, but only the
-		// namespace's revision or the default one writes its status. A revision
-		// label is no remedy, because the route would be lost in the next upgrade.
+		// Every istiod applies a route that names no revision. Only the namespace's
+		// revision or, if it has none, the default one writes the status. A revision
+		// label is no remedy, because the next upgrade would lose the route.
 		c.report.addNotChecked("route", "whether "+name+" is accepted and its backends exist",
-			errors.New("istiod has not written its status, because it has just changed or is outside istiod's revision"))
+			errors.New("istiod has written no status for the route's current version"))
+		c.report.setLastHint(missingRouteStatusHint)
 		return
 	}
 
