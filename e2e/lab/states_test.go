@@ -144,6 +144,7 @@ var statusStates = []meshState{
 		before: enforced,
 		output: "is healthy",
 	},
+	{name: "route to the Service itself", setup: "read_only; route cart", before: enforced, output: "is healthy"},
 	{
 		name:   "policy on the Gateway",
 		setup:  `policy read "$(on Gateway waypoint), $GET"`,
@@ -370,7 +371,6 @@ var statusStates = []meshState{
 		command: "waypoint status -n states second",
 	},
 	{name: "route to a missing Service", setup: "read_only; route gone", before: "500 403", exit: 1, output: "BackendNotFound"},
-	{name: "route to the Service itself", setup: "read_only; route cart", before: enforced, output: "is healthy"},
 	{
 		name:   "route whose parent lacks its group",
 		before: enforced,
