@@ -45,6 +45,8 @@ func deploy(t *testing.T, manifests ...string) *simulatedCluster {
 			c.set(o, conditions("Programmed", ""), "status", "conditions")
 			address := map[string]any{"type": "Hostname", "value": o.GetName() + "." + o.GetNamespace() + ".svc.cluster.local"}
 			c.set(o, []any{address}, "status", "addresses")
+		case "HTTPRoute", "GRPCRoute", "TCPRoute", "TLSRoute":
+			c.acceptRoute(o)
 		case "Deployment", "StatefulSet", "DaemonSet", "Job":
 			c.runWorkload(o)
 		}
@@ -89,6 +91,22 @@ func (c *simulatedCluster) completeService(o *unstructured.Unstructured) {
 		message := "Successfully attached to waypoint " + namespace + "/" + name
 		c.set(o, conditions("istio.io/WaypointBound", message), "status", "conditions")
 	}
+}
+
+// acceptRoute adds the status that istiod writes for each parent of a correct route.
+func (c *simulatedCluster) acceptRoute(o *unstructured.Unstructured) {
+	refs, _, err := unstructured.NestedSlice(o.Object, "spec", "parentRefs")
+	testutil.NoError(c.t, err)
+
+	var parents []any
+	for _, ref := range refs {
+		parents = append(parents, map[string]any{
+			"parentRef":      ref,
+			"controllerName": "istio.io/gateway-controller",
+			"conditions":     slices.Concat(conditions("Accepted", ""), conditions("ResolvedRefs", "")),
+		})
+	}
+	c.set(o, parents, "status", "parents")
 }
 
 // runWorkload adds the pod of a controller. That of a Job has finished.
